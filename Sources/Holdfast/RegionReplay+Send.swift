@@ -125,7 +125,6 @@ extension RegionReplay {
 
     /// Notes that the region took no batch: adapts the pace, and begins a wait.
     private func missed(_ unavailable: RegionUnavailable, isLate: Bool, _ progress: inout Progress) {
-        probes?.failed()
         let isOverloaded = unavailable.retryAfterMilliseconds != nil
         if unavailable.isUnreachable {
             progress.pace.missed()
@@ -140,6 +139,8 @@ extension RegionReplay {
         wait(&progress, atMost: most, after: unavailable.description, unavailable)
         // An overloaded region sends heartbeats during a send too, so only later ones count.
         if !unavailable.isUnreachable { progress.heartbeats = queues.heartbeats.version(of: region) }
+        // Ask again last, so that the answer to this probe counts.
+        probes?.failed()
     }
 
     /// Begins a random wait after a failed send, and reports the failure.

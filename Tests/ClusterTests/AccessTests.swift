@@ -40,7 +40,7 @@ import Testing
         let cluster = try await GuardedNodes(small)
         // One of the two follows, and asks the leader.
         for number in cluster.nodes.indices {
-            while !(try await cluster.must(number, "status")).contains(#""hasAddress":true"#) { await Task.yield() }
+            try await until { try await cluster.must(number, "status").contains(#""hasAddress":true"#) }
         }
         cluster.nodes[1].end(by: SIGKILL)
         try cluster.nodes[1].wipe()

@@ -9,6 +9,7 @@ import Hummingbird
 import Platform
 import RegionFailover
 import Synchronization
+import TestSupport
 import Testing
 
 @Suite("A replica as a process", .serialized, .timeLimit(.minutes(10))) struct NodeTests {
@@ -232,7 +233,7 @@ import Testing
                 try await cluster.waitUntilReady()
             }
         }
-        while try await queue(cluster).entries > 0 { await Task.yield() }
+        try await until { try await queue(cluster).entries == 0 }
         var firsts: [UInt64] = []
         for position in received.withLock({ $0 }) where !firsts.contains(position) { firsts.append(position) }
         #expect(firsts == Array(1...200))

@@ -94,7 +94,7 @@ import Testing
         receiver.relent()
         let retried = try await text(cluster, "POST", "/dlq/retry?region=eu&position=2")
         #expect(retried == #"{"region":"eu","retried":1,"dead":0}"# + "\n")
-        while receiver.taken.count < 3 { await Task.yield() }
+        try await until { receiver.taken.count >= 3 }
         #expect(receiver.taken == [1, 3, 2])
     }
 

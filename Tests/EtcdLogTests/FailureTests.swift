@@ -4,6 +4,7 @@ import EtcdSupport
 import HoldfastTesting
 import RaftApply
 import ReplayStore
+import TestSupport
 import Testing
 
 /// The result of a proposal.
@@ -105,7 +106,7 @@ struct FailureTests {
         let (log, hasty) = (try cluster.log(), try cluster.log { $0.callTimeout = .seconds(2) })
         _ = try await log.propose([1], as: ProposalID(1, 1))
         // Connect first, so that the next request is sent.
-        while await code({ _ = try await hasty.barrier() }) != nil {}
+        try await until { await code({ _ = try await hasty.barrier() }) == nil }
         cluster.pause(0)
         #expect(await code { _ = try await hasty.propose([2], as: ProposalID(1, 2)) } == .outcomeUnknown)
         #expect(await code { _ = try await hasty.barrier() } == .logUnavailable)

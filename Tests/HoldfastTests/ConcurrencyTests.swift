@@ -34,7 +34,7 @@ private final class GateTime: TimeSource {
     /// Blocks the next transaction before it commits.
     func arm() { isArmed.store(true, ordering: .releasing) }
     /// Returns when a transaction is blocked.
-    func held() async { while !isHeld.load(ordering: .acquiring) { await Task.yield() } }
+    func held() async throws { try await until { isHeld.load(ordering: .acquiring) } }
     func open() { isArmed.store(false, ordering: .releasing) }
 }
 
@@ -122,11 +122,11 @@ private final class GateTime: TimeSource {
         for index in calls.indices { expected.append(await tell(alone.controller, index)) }
         let hold = WriterHold()
         hold.begin(together.controller)
-        await hold.held()
+        try await hold.held()
         var tasks: [Task<Told, Never>] = []
         for index in calls.indices {
             tasks.append(Task { await tell(together.controller, index) })
-            while together.controller.staged.appends <= index { await Task.yield() }
+            try await until { together.controller.staged.appends > index }
         }
         hold.letGo()
         var told: [Told] = []
@@ -144,13 +144,13 @@ private final class GateTime: TimeSource {
         let deployment = try await Deployment(limits: QueueLimits(ageMaxMilliseconds: 1000))
         let (controller, hold) = (deployment.controller, WriterHold())
         hold.begin(controller)
-        await hold.held()
+        try await hold.held()
         // Append two writes: a single one that waits for a frame has no age yet.
         let early = Task { try await controller.append([write(2), write(3)], to: "eu-west-1") }
-        while controller.staged.appends < 1 { await Task.yield() }
+        try await until { controller.staged.appends >= 1 }
         deployment.time.advance(milliseconds: 1500)
         let late = Task { await code { try await controller.append([write(4)], to: "eu-west-1") } }
-        while controller.staged.appends < 2 { await Task.yield() }
+        try await until { controller.staged.appends >= 2 }
         hold.letGo()
         #expect(try await early.value.accepted == 2)
         #expect(await late.value == .full)
@@ -211,10 +211,10 @@ private final class GateTime: TimeSource {
         )
         time.arm()
         let begun = Task { try await controller.append([write(1)], to: "eu") }
-        await time.held()
+        try await time.held()
         begun.cancel()
         let waiting = Task { try await controller.append([write(2)], to: "eu") }
-        while controller.store.collector.staged.withLock({ $0.appends.isEmpty }) { await Task.yield() }
+        try await until { controller.staged.appends > 0 }
         waiting.cancel()
         #expect(await code { try await waiting.value } == .cancelled)
         time.open()
@@ -268,11 +268,11 @@ private final class GateTime: TimeSource {
         }
         // The first append is in the blocked transaction, and the others wait.
         var tasks = [append(1)]
-        await time.held()
+        try await time.held()
         tasks += (2...50).map { append($0) }
-        while controller.store.collector.staged.withLock({ $0.appends.count < 49 }) { await Task.yield() }
+        try await until { controller.staged.appends >= 49 }
         let closing = Task { await controller.store.close() }
-        while controller.store.collector.staged.withLock({ !$0.isClosing }) { await Task.yield() }
+        try await until { controller.store.collector.staged.withLock { $0.isClosing } }
         #expect(await code { try await controller.append([write(51)], to: "eu") } == .closed)
         time.open()
         var outcomes: [HoldfastError.Code?] = []

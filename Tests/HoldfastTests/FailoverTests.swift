@@ -24,7 +24,7 @@ import Testing
         )
         #expect(controller.actingPrimary == "us")
         let running = Task { try await controller.run() }
-        while controller.epoch == 1 { await Task.yield() }
+        try await until { controller.epoch != 1 }
         #expect(controller.actingPrimary == "eu")
         running.cancel()
         _ = await running.result

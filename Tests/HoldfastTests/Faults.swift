@@ -25,12 +25,13 @@ final class SteppedTime: TimeSource {
         try await manual.sleep(milliseconds: milliseconds)
     }
 
-    /// Moves the time forward, one sleep of the only service after the other, until a condition holds.
-    func advance(until isSo: () async throws -> Bool) async throws {
-        while try await !isSo() {
+    /// Moves the time forward, one sleep after the other, until a condition holds.
+    ///
+    /// The time moves only while all `tasks` of the service sleep, and no send is under way.
+    func advance(tasks: Int = 1, until isSo: () async throws -> Bool) async throws {
+        try await until(isSo) {
             // A task that was woken, but has not continued yet, does not count as sleeping.
-            if napping.load(ordering: .acquiring) == 1, manual.sleepers == 1 { manual.advanceToNextSleeper() }
-            await Task.yield()
+            if napping.load(ordering: .acquiring) == tasks, manual.sleepers == tasks { manual.advanceToNextSleeper() }
         }
     }
 }
@@ -57,7 +58,7 @@ final class WriterHold: Sendable {
     }
 
     /// Returns when the thread is blocked.
-    func held() async { while !isHeld.load(ordering: .acquiring) { await Task.yield() } }
+    func held() async throws { try await until { isHeld.load(ordering: .acquiring) } }
 
     func letGo() { gate.signal() }
 }

@@ -31,12 +31,12 @@ import Testing
     private func failNext(_ controller: RegionFailoverController, _ failure: HoldfastError) async throws {
         let (first, second) = (WriterHold(), WriterHold())
         first.begin(controller)
-        await first.held()
+        try await first.held()
         try await until { controller.staged.controls == 1 }
         second.begin(controller, failingWith: failure)
         try await until { controller.staged.controls == 2 }
         first.letGo()
-        await second.held()
+        try await second.held()
         second.letGo()
     }
 

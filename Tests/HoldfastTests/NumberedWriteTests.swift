@@ -238,7 +238,7 @@ private struct Receivers {
         let waiting = Task {
             try await controller.append(new: [.put("c", "d"), .delete("e")], to: "eu", waitMilliseconds: 60_000)
         }
-        while deployment.time.sleepers == 0 { await Task.yield() }
+        try await until { deployment.time.sleepers != 0 }
         let before = try await controller.drain("eu").entries.map(\.write.sequence)
         #expect(try await waiting.value.accepted == 2)
         let after = try await controller.drain("eu").entries.map(\.write.sequence)

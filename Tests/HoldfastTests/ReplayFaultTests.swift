@@ -81,10 +81,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
         }
         for await _ in began.stream { break }
         service.shutDown()
-        while !isDone.load(ordering: .relaxed) {
-            deployment.time.advance(milliseconds: 100)
-            await Task.yield()
-        }
+        try await until({ isDone.load(ordering: .relaxed) }, step: { deployment.time.advance(milliseconds: 100) })
         try await running.value
         let queue = try await queue(controller)
         #expect((queue.entries, queue.attempts, queue.dead, queue.isPaused) == (1, 0, 0, false))
@@ -196,7 +193,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
             try await until { time.manual.sleepers == 1 }
             let hold = WriterHold()
             hold.begin(controller)
-            await hold.held()
+            try await hold.held()
             async let pausing = controller.pause(region, reason: "new")
             try await until { controller.staged.controls == 1 }
             time.manual.advance(milliseconds: 200)
@@ -254,7 +251,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
             guard isFirst else { return }
             // The acknowledgement is in the transaction that fails, which waits for the blocked one.
             holds.0.begin(controller)
-            await holds.0.held()
+            try await holds.0.held()
             holds.1.begin(controller, failingWith: HoldfastError(code: .full, message: "a test"))
             try await until { controller.staged.controls == 1 }
         }

@@ -12,8 +12,6 @@ private final class Target: ReplayTarget {
     let received = Received()
     let isAway = Atomic(false)
     private let asked = Atomic(0)
-    private let answered = Atomic(0)
-    private let failed = Atomic(0)
     private let time: ManualTime
     private let failsAtOnce: Bool
 
@@ -21,17 +19,10 @@ private final class Target: ReplayTarget {
 
     /// The number of probes.
     var probes: Int { asked.load(ordering: .acquiring) }
-    /// The number of probes that it has answered.
-    var answers: Int { answered.load(ordering: .acquiring) }
-    /// The number of sends that have failed at once.
-    var failures: Int { failed.load(ordering: .acquiring) }
 
     func send(_ batch: ReplayBatch) async throws {
         if isAway.load(ordering: .relaxed) {
-            guard !failsAtOnce else {
-                failed.add(1, ordering: .acquiringAndReleasing)
-                throw RegionUnavailable("no route")
-            }
+            if failsAtOnce { throw RegionUnavailable("no route", isUnreachable: true) }
             try await time.sleep(milliseconds: .max)
         }
         received.take(batch)
@@ -40,7 +31,6 @@ private final class Target: ReplayTarget {
     func probe() async throws {
         defer { asked.add(1, ordering: .acquiringAndReleasing) }
         if isAway.load(ordering: .relaxed) { throw RegionUnavailable("no route") }
-        answered.add(1, ordering: .acquiringAndReleasing)
     }
 }
 
@@ -68,32 +58,28 @@ private final class Target: ReplayTarget {
 
     @Test("a region that was away answers a probe within a second of its return, and gets its writes without a wait")
     func back() async throws {
-        let deployment = try await Deployment()
-        let (controller, time) = (deployment.controller, deployment.time)
-        // Only a probe can end the wait after a failure.
+        let time = SteppedTime()
+        let deployment = try await Deployment(suspectAfterMilliseconds: 60_000, source: time)
+        let controller = deployment.controller
+        // The wait after a failure is random, up to five seconds. Without probes, one of the outages would end late.
         let settings = ReplaySettings(backoffBaseMilliseconds: .max, backoffMaxMilliseconds: .max)
         try await controller.setReplaySettings(settings, for: region)
-        let target = Target(time, failsAtOnce: true)
-        target.isAway.store(true, ordering: .relaxed)
-        try await controller.append([write(1)], to: region)
-        let service = ReplayService(controller, sinks: [region: target])
-        let running = Task { try await service.run() }
-        /// Moves the time forward while the replay and the probes both sleep.
-        func advance(until isSo: () -> Bool) async {
-            while !isSo() {
-                if time.sleepers == 2 { time.advance(milliseconds: 50) }
-                await Task.yield()
-            }
+        for sequence in 1...8 as ClosedRange<UInt64> {
+            let target = Target(time.manual, failsAtOnce: true)
+            target.isAway.store(true, ordering: .relaxed)
+            try await controller.append([write(sequence)], to: region)
+            let service = ReplayService(controller, sinks: [region: target])
+            let running = Task { try await service.run() }
+            // The two tasks are the replay and the probes.
+            try await time.advance(tasks: 2) { target.probes > 4 }
+            let begun = time.elapsedMilliseconds
+            target.isAway.store(false, ordering: .relaxed)
+            try await time.advance(tasks: 2) { !target.received.all.isEmpty }
+            #expect(time.elapsedMilliseconds - begun < 1000)
+            service.shutDown()
+            try await running.value
+            #expect(target.received.sequences == [sequence])
         }
-        await advance { target.failures > 0 && target.probes > 4 }
-        let begun = time.elapsedMilliseconds
-        target.isAway.store(false, ordering: .relaxed)
-        await advance { target.answers > 0 }
-        #expect(time.elapsedMilliseconds - begun < 1000)
-        try await until { !target.received.all.isEmpty }
-        service.shutDown()
-        try await running.value
-        #expect(target.received.sequences == [1])
         await controller.close()
     }
 
@@ -108,16 +94,10 @@ private final class Target: ReplayTarget {
         try await until { target.probes == 1 }
         target.isAway.store(true, ordering: .relaxed)
         try await controller.append([write(1)], to: region)
-        while target.probes < 20 {
-            time.advance(milliseconds: 100)
-            await Task.yield()
-        }
+        try await until({ target.probes >= 20 }, step: { time.advance(milliseconds: 100) })
         #expect(target.received.all.isEmpty)
         target.isAway.store(false, ordering: .relaxed)
-        while target.received.all.isEmpty {
-            time.advance(milliseconds: 100)
-            await Task.yield()
-        }
+        try await until({ !target.received.all.isEmpty }, step: { time.advance(milliseconds: 100) })
         service.shutDown()
         try await running.value
         #expect(target.received.sequences == [1])

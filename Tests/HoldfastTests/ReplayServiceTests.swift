@@ -235,10 +235,7 @@ private struct Refusal: Error, CustomStringConvertible {
             received.take(batch)
         }
         try await shipping(controller, sink) { _ in
-            while received.all.isEmpty {
-                deployment.time.advance(milliseconds: 100)
-                await Task.yield()
-            }
+            try await until({ !received.all.isEmpty }, step: { deployment.time.advance(milliseconds: 100) })
             try await controller.wait(for: try await controller.syncPoint(for: "eu-west-1"))
         }
         #expect(received.sequences == [1, 2, 3])
@@ -261,10 +258,7 @@ private struct Refusal: Error, CustomStringConvertible {
                 for _ in 0..<20 { await Task.yield() }
             }
             #expect(received.all.isEmpty)
-            while received.all.isEmpty {
-                deployment.time.advance(milliseconds: 1000)
-                await Task.yield()
-            }
+            try await until({ !received.all.isEmpty }, step: { deployment.time.advance(milliseconds: 1000) })
             try await controller.wait(for: try await controller.syncPoint(for: "eu-west-1"))
         }
         let queue = try await controller.statistics().first { $0.region == "eu-west-1" }
@@ -327,10 +321,7 @@ private struct Refusal: Error, CustomStringConvertible {
             isDone.store(true, ordering: .relaxed)
         }
         if isCancelled { running.cancel() } else { service.shutDown() }
-        while !isDone.load(ordering: .relaxed) {
-            deployment.time.advance(milliseconds: 100)
-            await Task.yield()
-        }
+        try await until({ isDone.load(ordering: .relaxed) }, step: { deployment.time.advance(milliseconds: 100) })
         try await ended.value
         #expect(try await controller.pendingCount(for: "eu-west-1") == 4)
         #expect(try await controller.statistics().first { $0.region == "eu-west-1" }?.attempts == 0)

@@ -126,7 +126,7 @@ import Testing
         try await until { deployment.time.sleepers == 1 }
         let hold = WriterHold()
         hold.begin(controller)
-        await hold.held()
+        try await hold.held()
         // The append tries again, and this attempt has not begun when the time is up.
         try await until {
             controller.store.signal.wakeAll()
@@ -148,7 +148,7 @@ import Testing
         try await until { deployment.time.sleepers == 1 }
         let (first, second) = (WriterHold(), WriterHold())
         first.begin(controller)
-        await first.held()
+        try await first.held()
         try await until {
             controller.store.signal.wakeAll()
             return controller.staged.appends == 1
@@ -157,7 +157,7 @@ import Testing
         second.begin(controller, failingWith: HoldfastError(code: .ioFailed, message: "a test"))
         try await until { controller.staged.controls == 1 }
         first.letGo()
-        await second.held()
+        try await second.held()
         waiting.cancel()
         second.letGo()
         #expect(await waiting.value == .ioFailed)

@@ -2,6 +2,7 @@ import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
+import TestSupport
 import Testing
 
 @Suite("A replica that is behind") struct CatchUpTests {
@@ -49,7 +50,7 @@ import Testing
         try await controller.append([Replicas.write(1)], to: "eu")
         replicas.log.holdsDeliveries = true
         let behind = try await replicas.start("r2") { $0.proposalMilliseconds = 50 }
-        while behind.catchingUpTo == nil { await Task.yield() }
+        try await until { behind.catchingUpTo != nil }
         await #expect {
             try await ReplicatedController(behind).append([Replicas.write(2)], to: "eu")
         } throws: { ($0 as? HoldfastError)?.code == .logUnavailable }

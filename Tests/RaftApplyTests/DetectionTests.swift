@@ -3,6 +3,7 @@ import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
+import TestSupport
 import Testing
 
 @Suite("Heartbeats of a replicated controller") struct ReplicatedDetectionTests {
@@ -50,12 +51,12 @@ import Testing
             }
         }
         // On a busy machine, even a log that can be reached may get no report for a while.
-        while try await refusal() != nil { await Task.yield() }
+        try await until { try await refusal() == nil }
         replicas.log.isReachable = false
-        while try await refusal() == nil { await Task.yield() }
+        try await until { try await refusal() != nil }
         #expect(try await refusal()?.code == .logUnavailable)
         replicas.log.isReachable = true
-        while try await refusal() != nil { await Task.yield() }
+        try await until { try await refusal() == nil }
         await replicas.stopAll()
     }
 

@@ -77,8 +77,3 @@ final class Plugs {
         try await ReplicatedController(plug).statistics().first { $0.region == "eu" }?.entries ?? 0
     }
 }
-
-/// Calls `body` again and again until it returns true.
-func until(_ body: () async throws -> Bool) async throws {
-    while try await !body() { try await Task.sleep(for: .milliseconds(1)) }
-}

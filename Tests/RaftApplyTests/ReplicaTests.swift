@@ -4,6 +4,7 @@ import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
+import TestSupport
 import Testing
 
 @Suite("Replicas of one log") struct ReplicaTests {
@@ -145,10 +146,10 @@ import Testing
         // Every member has everything on its disk, and all callers have stopped.
         #expect(try await replicas.haveOneState)
         let last = try await replicas.log.barrier()
-        while try await replicas.log.members().contains(where: { $0.syncedIndex < last }) { await Task.yield() }
+        try await until { try await !replicas.log.members().contains(where: { $0.syncedIndex < last }) }
         // After some rounds of maintenance, the log must still have everything after the newest snapshot.
         let later = (try await replicas.log.members().map(\.at).max() ?? 0) + 200
-        while try await replicas.log.members().contains(where: { $0.at < later }) { await Task.yield() }
+        try await until { try await !replicas.log.members().contains(where: { $0.at < later }) }
         let trimmed = replicas.log.trimmedThrough
         #expect(trimmed <= (try await replicas.log.newestSnapshot()?.index ?? 0))
         let empty = try await replicas.start("r2", Self.forgetting)

@@ -4,6 +4,7 @@ import RaftApply
 import RegionFailover
 import ReplayStore
 import Synchronization
+import TestSupport
 import Testing
 
 /// The entries that a region has received from any replica.
@@ -56,7 +57,7 @@ private final class Receiver: Sendable {
         let controller = ReplicatedController(replicas.replicas[1])
         try await controller.configure(Replicas.configuration)
         try await controller.append((1...100).map { Replicas.write($0) }, to: "eu")
-        while try await controller.statistics().first(where: { $0.region == "eu" })?.entries != 0 { await Task.yield() }
+        try await until { try await controller.statistics().first(where: { $0.region == "eu" })?.entries == 0 }
         #expect(receiver.positions == Array(1...100))
         #expect(receiver.members.count == 1)
         #expect(try await replicas.haveOneState)
@@ -80,11 +81,11 @@ private final class Receiver: Sendable {
         for name in ["r0", "r1"] {
             try await controller.append((next..<(next + 50)).map { Replicas.write($0) }, to: "eu")
             next += 50
-            while receiver.firsts.count < Int(next) - 25 { await Task.yield() }
+            try await until { receiver.firsts.count >= Int(next) - 25 }
             await replicas.stop(name)
             try await replicas.start(name)
         }
-        while try await controller.statistics().first(where: { $0.region == "eu" })?.entries != 0 { await Task.yield() }
+        try await until { try await controller.statistics().first(where: { $0.region == "eu" })?.entries == 0 }
         #expect(receiver.firsts == Array(1..<next))
         #expect(try await replicas.haveOneState)
         await replicas.stopAll()
@@ -97,7 +98,7 @@ private final class Receiver: Sendable {
         try await controller.configure(Replicas.configuration)
         try await controller.setReplaySettings(Self.settings, for: "eu")
         try await controller.append((1...60).map { Replicas.write($0) }, to: "eu")
-        while try await controller.statistics().first(where: { $0.region == "eu" })?.entries != 0 { await Task.yield() }
+        try await until { try await controller.statistics().first(where: { $0.region == "eu" })?.entries == 0 }
         #expect(receiver.firsts == (1...60).filter { $0 != 7 && $0 != 33 })
         for replica in replicas.replicas {
             let letters = try await ReplicatedController(replica).deadLetters(for: "eu")
@@ -110,7 +111,7 @@ private final class Receiver: Sendable {
         #expect(replicas.log.entries.allSatisfy { $0.command.count < 150_000 })
         #expect(try await controller.retryDeadLetters("eu") == 1)
         // It is refused again, at its new position.
-        while try await controller.deadLetters(for: "eu").map(\.position) != [61] { await Task.yield() }
+        try await until { try await controller.deadLetters(for: "eu").map(\.position) == [61] }
         #expect(try await replicas.haveOneState)
         await replicas.stopAll()
     }

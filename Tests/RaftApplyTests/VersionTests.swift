@@ -78,7 +78,7 @@ import Testing
         for name in ["r0", "r1"] { try await replicas.start(name) { $0.proposalMilliseconds = 1000 } }
         let (log, controller) = (replicas.log, ReplicatedController(replicas.replicas[0]))
         try await log.report(MemberReport(member: "older", syncedIndex: 0))
-        while await error({ try await controller.configure(Replicas.configuration) }) != nil { await Task.yield() }
+        try await until { await error({ try await controller.configure(Replicas.configuration) }) == nil }
 
         let absent = await error { try await controller.raiseVersion() }
         #expect(absent?.code == .illegalTransition && absent?.message.contains("no report comes from older") == true)
@@ -90,12 +90,14 @@ import Testing
                 await Task.yield()
             }
         }
-        while await error({ try await controller.raiseVersion() })?.message.contains("version runs on older") != true {}
+        try await until {
+            await error({ try await controller.raiseVersion() })?.message.contains("version runs on older") == true
+        }
         // The same through a member that has not reported yet.
         let silent = try await replicas.start("r2") {
             ($0.proposalMilliseconds, $0.maintenanceMilliseconds) = (1000, 3_600_000)
         }
-        while try await !log.members().contains(where: { $0.member == "r2" }) { await Task.yield() }
+        try await until { try await log.members().contains(where: { $0.member == "r2" }) }
         try await log.forget(member: "r2")
         let unheard = await error { try await ReplicatedController(silent).raiseVersion() }
         #expect(unheard?.message.contains("no report comes from r2") == true, "\(String(describing: unheard))")

@@ -64,9 +64,9 @@ import Testing
         let url = try #require(URL(string: region.address + "/gate"))
         let service = ReplayService(controller, sinks: ["eu": HTTPSink(url: url).sink])
         let running = Task { try await service.run() }
-        while try region.requests().isEmpty || region.probes().count < 3 { await Task.yield() }
+        try await until { try !region.requests().isEmpty && region.probes().count >= 3 }
         try region.open()
-        while try await controller.pendingCount(for: "eu") > 0 { await Task.yield() }
+        try await until { try await controller.pendingCount(for: "eu") == 0 }
         service.shutDown()
         try await running.value
         await controller.close()

@@ -12,7 +12,26 @@ package func code(_ body: () async throws -> some Any) async -> HoldfastError.Co
     }
 }
 
-/// Repeats a check until it is true.
-package func until(_ isSo: () async throws -> Bool) async throws {
-    while try await !isSo() { await Task.yield() }
+/// A wait of a test that did not end.
+package struct EndlessWait: Error, CustomStringConvertible {
+    package let description: String
+}
+
+/// Repeats a check until it is true, and calls `step` after each one that is not.
+///
+/// The wait fails after ten minutes, or when the test is cancelled. Otherwise one broken test would hold up the whole run.
+package func until(
+    file: String = #fileID,
+    line: Int = #line,
+    _ isSo: () async throws -> Bool,
+    step: () async throws -> Void = {}
+) async throws {
+    let end = ContinuousClock.now + .seconds(600)
+    while try await !isSo() {
+        guard !Task.isCancelled, ContinuousClock.now < end else {
+            throw EndlessWait(description: "The condition at \(file):\(line) did not become true.")
+        }
+        try await step()
+        await Task.yield()
+    }
 }
