@@ -25,6 +25,8 @@ public protocol DeploymentController: Sendable {
 
     /// Demotes the acting primary, and promotes a region that you name.
     ///
+    /// Replicas refuse this call while their upgrade is not complete.
+    ///
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
     ///   - successor: A secondary.
@@ -127,4 +129,17 @@ public protocol DeploymentController: Sendable {
     /// - Throws: ``HoldfastError``, with `unknownRegion`.
     @discardableResult
     func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent]
+
+    /// Acknowledges every entry of a region's queue up to a position.
+    ///
+    /// The acknowledgement is durable on return. A position below the cursor changes nothing. Use
+    /// ``ReplayBatch/acknowledge()`` for entries that came in a batch.
+    ///
+    /// - Throws: ``HoldfastError``, with `unknownRegion`, `staleEpoch`, `positionOutOfRange` or `replayerActive`.
+    @discardableResult
+    func acknowledge(
+        _ region: RegionID,
+        through position: UInt64,
+        ifEpoch: UInt64?
+    ) async throws(HoldfastError) -> AcknowledgeReceipt
 }

@@ -180,6 +180,16 @@ extension RegionFailoverController: DeploymentController {
     public func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
         try await execute(.clearResync(region)).events
     }
+
+    @discardableResult
+    public func acknowledge(
+        _ region: RegionID,
+        through position: UInt64,
+        ifEpoch: UInt64? = nil
+    ) async throws(HoldfastError) -> AcknowledgeReceipt {
+        try store.checkClaim(region)
+        return try await execute(.acknowledge(region, through: position, batch: nil, ifEpoch: ifEpoch)).acknowledged
+    }
 }
 
 extension RegionFailoverController {

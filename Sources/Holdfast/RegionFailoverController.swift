@@ -222,23 +222,6 @@ public final class RegionFailoverController: Sendable {
         return store.batches(for: region, entriesMax: entriesMax, bytesMax: bytesMax) { clock.now }
     }
 
-    /// Acknowledges every entry of a region's queue up to a position.
-    ///
-    /// The acknowledgement is durable on return. A position below the cursor changes nothing. Use
-    /// ``ReplayBatch/acknowledge()`` for entries that came in a batch.
-    ///
-    /// - Throws: ``HoldfastError``, with `unknownRegion`, `staleEpoch`, `positionOutOfRange`, `replayerActive`,
-    ///   `closed`, `poisoned` or `ioFailed`.
-    @discardableResult
-    public func acknowledge(
-        _ region: RegionID,
-        through position: UInt64,
-        ifEpoch: UInt64? = nil
-    ) async throws(HoldfastError) -> AcknowledgeReceipt {
-        try store.checkClaim(region)
-        return try await execute(.acknowledge(region, through: position, batch: nil, ifEpoch: ifEpoch)).acknowledged
-    }
-
     /// Removes entries from a queue and returns them, for delivery at most once.
     ///
     /// The removal is durable on return. If the caller crashes before it has delivered the entries, they are lost. Use

@@ -67,12 +67,7 @@ extension RegionReplay {
     private func acknowledge(_ batch: ReplayBatch, _ progress: inout Progress) async throws(HoldfastError) {
         while true {
             do throws(HoldfastError) {
-                let sent = FailoverCommand.SentBatch(
-                    queue: batch.queue,
-                    entries: UInt32(clamping: batch.entries.count),
-                    goneBefore: batch.gone
-                )
-                try await queues.execute(.acknowledge(region, through: batch.through, batch: sent, ifEpoch: nil))
+                try await queues.execute(.acknowledge(region, through: batch.through, batch: batch.sent, ifEpoch: nil))
                 return
             } catch {
                 switch error.code {

@@ -25,8 +25,6 @@ package struct LMDBError: Error, Sendable, Hashable, CustomStringConvertible {
     package var isDatabasesFull: Bool { status == MDB_DBS_FULL }
     /// Whether a key could not be appended, because it is not greater than the last one.
     package var isKeyExists: Bool { status == MDB_KEYEXIST }
-    /// The error for a new key that already exists.
-    package static var keyExists: Self { Self(call: "mdb_put", status: MDB_KEYEXIST) }
     /// Whether another process, in another container, reads under the process number that this one has in its own
     /// container.
     ///

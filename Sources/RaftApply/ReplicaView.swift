@@ -19,7 +19,7 @@ extension ReplicatedController {
     ///   `ioFailed`.
     public func view(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> ReplicaView {
         try await replica.wait(for: consistency)
-        return try await replica.machine.store.read { (view) throws(HoldfastError) in
+        return try await replica.stateMachine.store.read { (view) throws(HoldfastError) in
             var index: UInt64 = 0
             if let fields = try view.row(RaftRows.appliedKey, in: .raft) {
                 index = try format("The applied index") { () throws(FormatError) in

@@ -20,7 +20,7 @@ extension ReplicatedController {
         _ consistency: ReadConsistency = .linearizable
     ) async throws(HoldfastError) -> [DeadLetter] {
         try await replica.wait(for: consistency)
-        return try await replica.machine.store.deadLetters(of: region, from: position, limit: limit)
+        return try await replica.stateMachine.store.deadLetters(of: region, from: position, limit: limit)
     }
 
     /// The positions of the selected dead letters whose key has a newer write in the queue, as this replica has them.
@@ -36,7 +36,7 @@ extension ReplicatedController {
         _ consistency: ReadConsistency = .linearizable
     ) async throws(HoldfastError) -> Set<UInt64> {
         try await replica.wait(for: consistency)
-        return try await replica.machine.store.replacedLetters(of: region, selection)
+        return try await replica.stateMachine.store.replacedLetters(of: region, selection)
     }
 
     /// Queues dead letters again, behind all waiting entries; see `RegionFailoverController`.

@@ -1,18 +1,16 @@
-internal import Holdfast
+public import Holdfast
 public import RegionFailover
+public import ReplayFormat
 public import ReplayStore
 
-extension ReplicatedController {
-    /// Declares the acting primary failed, and promotes a region that you name; see `RegionFailoverController`.
-    ///
-    /// - Parameters:
-    ///   - failed: The acting primary.
-    ///   - successor: A secondary.
-    ///   - force: Whether the successor may be silent, or in no tier.
-    ///   - ifEpoch: The expected epoch; the call is refused if the current epoch is another one.
-    /// - Returns: Both regions and the new epoch.
-    /// - Throws: `HoldfastError`: a refusal, also while an upgrade is not complete, or an error of the proposal, such as
-    ///   `outcomeUnknown`.
+// The standalone controller has these calls as well, so the protocol describes them.
+// swift-format-ignore: AllPublicDeclarationsHaveDocumentation
+extension ReplicatedController: DeploymentController {
+    @discardableResult
+    public func demoteAndPromote(_ failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
+        try await execute(.demoteAndPromote(failed, ifEpoch: ifEpoch)).promotion
+    }
+
     @discardableResult
     public func demoteAndPromote(
         _ failed: RegionID,
@@ -22,7 +20,7 @@ extension ReplicatedController {
     ) async throws(HoldfastError) -> Promotion {
         try await replica.wait(for: .linearizable)
         // A member with an older program would stop at this command.
-        guard replica.machine.version >= FailoverCommand.choosingVersion else {
+        guard replica.stateMachine.version >= FailoverCommand.choosingVersion else {
             var error = HoldfastError(
                 code: .illegalTransition,
                 message:
@@ -37,6 +35,65 @@ extension ReplicatedController {
         return try await execute(.replacePrimary(failed, with: successor, force: force, ifEpoch: ifEpoch)).promotion
     }
 
+    @discardableResult
+    public func switchover(to region: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
+        try await execute(.switchover(region, ifEpoch: ifEpoch)).promotion
+    }
+
+    @discardableResult
+    public func readmit(
+        _ region: RegionID,
+        maximumPending: UInt64 = 0,
+        force: Bool = false,
+        ifEpoch: UInt64? = nil
+    ) async throws(HoldfastError) -> [FailoverEvent] {
+        try await execute(.readmit(region, maximumPending: maximumPending, force: force, ifEpoch: ifEpoch)).events
+    }
+
+    @discardableResult
+    public func configure(
+        _ configuration: FailoverConfiguration,
+        limits: QueueLimits? = nil,
+        force: Bool = false,
+        ifEpoch: UInt64? = nil
+    ) async throws(HoldfastError) -> [FailoverEvent] {
+        var configuration = configuration
+        // The command has no field for the first primary.
+        configuration.local = configuration.firstPrimary ?? configuration.local
+        if replica.stateMachine.machine == nil { try await startWithNewestRules() }
+        return try await execute(.configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)).events
+    }
+
+    @discardableResult
+    public func pause(
+        _ region: RegionID,
+        reason: String = "",
+        until: Timestamp? = nil
+    ) async throws(HoldfastError) -> [FailoverEvent] {
+        try await execute(.pause(region, reason: reason, until: until)).events
+    }
+
+    @discardableResult
+    public func resume(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
+        try await execute(.resume(region, until: nil)).events
+    }
+
+    @discardableResult
+    public func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
+        try await execute(.clearResync(region)).events
+    }
+
+    @discardableResult
+    public func acknowledge(
+        _ region: RegionID,
+        through position: UInt64,
+        ifEpoch: UInt64? = nil
+    ) async throws(HoldfastError) -> AcknowledgeReceipt {
+        try await execute(.acknowledge(region, through: position, batch: nil, ifEpoch: ifEpoch)).acknowledged
+    }
+}
+
+extension ReplicatedController {
     /// Which region would lead after a failover now, and what each region lacks; changes nothing.
     ///
     /// - Throws: `HoldfastError` with `notConfigured`, or the errors of ``view(_:)``.
@@ -45,6 +102,6 @@ extension ReplicatedController {
         guard let machine = view.machine else {
             throw HoldfastError(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
         }
-        return machine.plan(view.queues, now: replica.clock.now.time, version: replica.machine.version)
+        return machine.plan(view.queues, now: replica.clock.now.time, version: replica.stateMachine.version)
     }
 }

@@ -26,9 +26,9 @@ extension ReplicatedController {
     func startWithNewestRules() async throws(HoldfastError) {
         // The deployment may exist already, and this replica may not have heard of it yet.
         try await replica.wait(for: .linearizable)
-        guard replica.machine.machine == nil else { return }
+        guard replica.stateMachine.machine == nil else { return }
         let newest = try await replica.engine.members().reduce(FailoverCommand.versionMax) { min($0, $1.knownVersion) }
-        if newest > replica.machine.version { _ = try await execute(.raiseVersion(newest)) }
+        if newest > replica.stateMachine.version { _ = try await execute(.raiseVersion(newest)) }
     }
 
     /// Throws unless every member reports again that its program knows the newest version.

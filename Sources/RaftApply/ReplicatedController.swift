@@ -1,13 +1,17 @@
-public import Holdfast
+internal import Holdfast
 public import RegionFailover
 public import ReplayFormat
 public import ReplayStore
 
 /// The failover controller of a replicated deployment.
 ///
-/// It has the same calls as `RegionFailoverController`, but executes them through a replicated log. When a call
-/// returns, a majority has stored its command durably, and this replica has applied it. If a call is refused, nothing
-/// has changed. After `outcomeUnknown`, the command may have been executed, or may still be.
+/// It has the same calls as `RegionFailoverController`, but executes them through a replicated log. `DeploymentController`
+/// describes the shared ones. When a call returns, a majority has stored its command durably, and this replica has applied
+/// it. If a call is refused, nothing has changed. After `outcomeUnknown`, the command may have been executed, or may still be.
+///
+/// The first `configure` creates the deployment, with epoch 1, and with `firstPrimary` or else `local` as the primary.
+/// Replicas send no heartbeats of their own, so `local` has no other meaning here. Limits count uncompressed bytes. A new
+/// deployment uses the newest rules that all members know: see ``raiseVersion()``.
 ///
 /// A repeated call is a new command. Appends are safe to repeat if you have given each write its identity.
 public final class ReplicatedController: Sendable {
@@ -37,33 +41,6 @@ public final class ReplicatedController: Sendable {
 
     // MARK: The deployment
 
-    /// Creates the deployment, or changes it; see `RegionFailoverController`'s `configure`.
-    ///
-    /// The first call creates it with epoch 1, and with `configuration.firstPrimary` or else `configuration.local` as the
-    /// primary. Replicas send no heartbeats of their own, so `local` has no other meaning here. A new deployment uses
-    /// the newest rules that all members know: see ``raiseVersion()``.
-    ///
-    /// - Parameters:
-    ///   - configuration: The complete configuration, not only the changes.
-    ///   - limits: The limits of each queue, in uncompressed bytes; nil keeps those of the existing queues.
-    ///   - force: Whether a region may be removed that has not received everything.
-    ///   - ifEpoch: The expected epoch; the call is refused if the current epoch is another one.
-    /// - Returns: The event; empty if nothing changed.
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
-    @discardableResult
-    public func configure(
-        _ configuration: FailoverConfiguration,
-        limits: QueueLimits? = nil,
-        force: Bool = false,
-        ifEpoch: UInt64? = nil
-    ) async throws(HoldfastError) -> [FailoverEvent] {
-        var configuration = configuration
-        // The command has no field for the first primary.
-        configuration.local = configuration.firstPrimary ?? configuration.local
-        if replica.machine.machine == nil { try await startWithNewestRules() }
-        return try await execute(.configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)).events
-    }
-
     /// Records a heartbeat of a region.
     ///
     /// A heartbeat that changes the region's state is proposed, and has been applied when this returns. This member
@@ -74,67 +51,6 @@ public final class ReplicatedController: Sendable {
     @discardableResult
     public func heartbeat(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
         try replica.hear(region) ? try await execute(.heartbeat(region)).events : []
-    }
-
-    /// Declares the acting primary failed, and promotes the next region; see `RegionFailoverController`.
-    ///
-    /// ``plan(_:)`` says which region that is.
-    ///
-    /// - Returns: Both regions and the new epoch.
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
-    @discardableResult
-    public func demoteAndPromote(_ failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await execute(.demoteAndPromote(failed, ifEpoch: ifEpoch)).promotion
-    }
-
-    /// Makes a region the primary that has received everything; see `RegionFailoverController`.
-    ///
-    /// - Returns: Both regions and the new epoch.
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
-    @discardableResult
-    public func switchover(to region: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await execute(.switchover(region, ifEpoch: ifEpoch)).promotion
-    }
-
-    /// Takes a recovered region back as a healthy secondary; see `RegionFailoverController`.
-    ///
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
-    @discardableResult
-    public func readmit(
-        _ region: RegionID,
-        maximumPending: UInt64 = 0,
-        force: Bool = false,
-        ifEpoch: UInt64? = nil
-    ) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.readmit(region, maximumPending: maximumPending, force: force, ifEpoch: ifEpoch)).events
-    }
-
-    /// Pauses the replay to a region; see `RegionFailoverController`.
-    ///
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
-    @discardableResult
-    public func pause(
-        _ region: RegionID,
-        reason: String = "",
-        until: Timestamp? = nil
-    ) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.pause(region, reason: reason, until: until)).events
-    }
-
-    /// Ends the pause of the replay to a region.
-    ///
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
-    @discardableResult
-    public func resume(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.resume(region, until: nil)).events
-    }
-
-    /// Records that a region was brought up to date by other means.
-    ///
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
-    @discardableResult
-    public func clearResync(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
-        try await execute(.clearResync(region)).events
     }
 
     /// Sets the limits of one region's queue: uncompressed bytes, entries, and age by the log's time.
@@ -263,18 +179,6 @@ public final class ReplicatedController: Sendable {
         .append(regions, LogFrame.build(writes, enqueuedAt: now, level: level), ifEpoch: ifEpoch)
     }
 
-    /// Records that a region has received everything up to a position.
-    ///
-    /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
-    @discardableResult
-    public func acknowledge(
-        _ region: RegionID,
-        through position: UInt64,
-        ifEpoch: UInt64? = nil
-    ) async throws(HoldfastError) -> AcknowledgeReceipt {
-        try await execute(.acknowledge(region, through: position, batch: nil, ifEpoch: ifEpoch)).acknowledged
-    }
-
     /// Removes entries from a queue and returns them, in one step.
     ///
     /// An entry is returned at most once: if the caller does not get the answer, the entry is lost.
@@ -297,7 +201,7 @@ public final class ReplicatedController: Sendable {
     /// - Throws: `HoldfastError` with `notConfigured`, or the errors of ``Replica/wait(for:)``.
     public func machine(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> FailoverMachine {
         try await replica.wait(for: consistency)
-        guard let machine = replica.machine.machine else {
+        guard let machine = replica.stateMachine.machine else {
             throw HoldfastError(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
         }
         return machine
@@ -310,7 +214,7 @@ public final class ReplicatedController: Sendable {
         _ consistency: ReadConsistency = .linearizable
     ) async throws(HoldfastError) -> [QueueStatistics] {
         try await replica.wait(for: consistency)
-        return try await replica.machine.statistics()
+        return try await replica.stateMachine.statistics()
     }
 
     /// The recorded events, oldest first.
@@ -321,7 +225,7 @@ public final class ReplicatedController: Sendable {
     /// - Throws: `HoldfastError`: the errors of ``Replica/wait(for:)``, `closed`, `damaged` or `ioFailed`.
     public func history(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> [FailoverEvent] {
         try await replica.wait(for: consistency)
-        let store = replica.machine.store
+        let store = replica.stateMachine.store
         return try await store.read { (view) throws(HoldfastError) in try view.longHistory().map(\.event) }
     }
 
@@ -343,7 +247,7 @@ public final class ReplicatedController: Sendable {
     ) async throws(HoldfastError) -> QueueEntries {
         try await replica.wait(for: consistency)
         let clock = replica.clock
-        return try await replica.machine.store.readHead(
+        return try await replica.stateMachine.store.readHead(
             region,
             entriesMax: max(1, entriesMax),
             bytesMax: bytesMax,
@@ -355,5 +259,3 @@ public final class ReplicatedController: Sendable {
         try await session.execute(command)
     }
 }
-
-extension ReplicatedController: DeploymentController {}

@@ -54,12 +54,12 @@ struct ReplicatedQueues: ReplayQueues {
         replica = controller.replica
     }
 
-    var store: ReplayStore { replica.machine.store }
+    var store: ReplayStore { replica.stateMachine.store }
     var source: any TimeSource { replica.clock.source }
     var now: Timestamp { replica.clock.now.time }
-    var regions: [RegionID] { replica.machine.machine?.configuration.regions ?? [] }
+    var regions: [RegionID] { replica.stateMachine.machine?.configuration.regions ?? [] }
     var suspectAfterMilliseconds: Int64 {
-        replica.machine.machine?.configuration.suspectAfterMilliseconds ?? 1000
+        replica.stateMachine.machine?.configuration.suspectAfterMilliseconds ?? 1000
     }
 
     func execute(
@@ -71,7 +71,7 @@ struct ReplicatedQueues: ReplayQueues {
 
     func heard(from region: RegionID) async {
         // Wake the replay in any case, because a primary that is back gets its queue too.
-        guard region != replica.machine.machine?.actingPrimary else { return store.heartbeats.wake(region) }
+        guard region != replica.stateMachine.machine?.actingPrimary else { return store.heartbeats.wake(region) }
         // Ignore an error: the next delivery or probe tries again.
         _ = try? await controller.heartbeat(region)
     }

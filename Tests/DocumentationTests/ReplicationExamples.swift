@@ -8,8 +8,8 @@ func raftApply1(_ directory: String) async throws {
     let identity = try await log.identity()
     var replicas: [Replica] = []
     for name in ["a", "b", "c"] {
-        let machine = try await FailoverStateMachine.open(at: "\(directory)/\(name)", cluster: identity.cluster)
-        replicas.append(Replica(machine, log.connect(), options: ReplicaOptions(name: name)))
+        let stateMachine = try await FailoverStateMachine.open(at: "\(directory)/\(name)", cluster: identity.cluster)
+        replicas.append(Replica(stateMachine, log.connect(), options: ReplicaOptions(name: name)))
     }
     let members = replicas
     let running = Task {
@@ -31,5 +31,5 @@ func raftApply1(_ directory: String) async throws {
 
     running.cancel()
     await running.value
-    for replica in members { await replica.machine.close() }
+    for replica in members { await replica.stateMachine.close() }
 }

@@ -3,9 +3,6 @@ import TestSupport
 import Testing
 
 @Suite("The files of the tests") struct SuiteNameTests {
-    /// The targets with files that have several suites.
-    private static let unsorted = ["ClusterTests", "EtcdLogTests", "RaftApplyTests"]
-
     @Test("each name of a suite exists once, and each suite has a file with its name") func names() throws {
         let files = try FileManager.default.subpathsOfDirectory(atPath: Tool.source("Tests").path)
         var places: [String: [String]] = [:]
@@ -19,7 +16,7 @@ import Testing
         #expect(places.count > 200)
         for (name, files) in places {
             #expect(files.count == 1, "Tools/test \(name) would run only one of them: \(files)")
-            for file in files where !Self.unsorted.contains(where: { file.hasPrefix($0 + "/") }) {
+            for file in files {
                 #expect(file.hasSuffix("/\(name).swift"), "move \(name) from \(file) to a file of its own")
             }
         }

@@ -20,7 +20,7 @@ struct PlugRecoveryTests {
         // Without maintenance, nothing else writes the newest entries to the disk.
         let plugs = try await Plugs(count: 1) { $0.maintenanceMilliseconds = 3_600_000 }
         try await plugs.append(1...50)
-        let index = plugs[0].replica.machine.applied.index
+        let index = plugs[0].replica.stateMachine.applied.index
         try plugs[0].snapshot(to: plugs.directory.appending("snapshot"))
         // The copy has the files that a crash of the process leaves.
         let copy = plugs.directory.appending("copy")
@@ -46,7 +46,7 @@ struct PlugRecoveryTests {
         try bytes.write(to: URL(fileURLWithPath: path))
         let empty = try await Plugs.open(plugs.directory.appending("empty"))
         #expect(await Self.code { try empty.restore(from: path) } == .damaged)
-        #expect(empty.replica.machine.applied.index == 0 && empty.replica.machine.failure == nil)
+        #expect(empty.replica.stateMachine.applied.index == 0 && empty.replica.stateMachine.failure == nil)
         await empty.close()
         await plugs.end()
     }
@@ -76,7 +76,7 @@ struct PlugRecoveryTests {
         let plugs = try await Plugs()
         try await plugs.append(1...5)
         for member in 0..<3 { try await plugs.engine.takeSnapshot(member) }
-        plugs[2].replica.machine.stop(HoldfastError(code: .digestMismatch, message: "Most members differ."))
+        plugs[2].replica.stateMachine.stop(HoldfastError(code: .digestMismatch, message: "Most members differ."))
         try await plugs.stop(2)
         #expect(await Self.code { try await plugs.start(2) } == .needsSnapshot)
         try await plugs.stop(2)
@@ -105,9 +105,9 @@ struct PlugRecoveryTests {
         try plugs.engine.start(2, callbacks)
         try await until {
             try await plugs.append(6...6)
-            return empty.replica.machine.failure != nil
+            return empty.replica.stateMachine.failure != nil
         }
-        #expect(empty.replica.machine.failure?.code == .needsSnapshot)
+        #expect(empty.replica.stateMachine.failure?.code == .needsSnapshot)
         await plugs.end()
         await empty.close()
     }
@@ -130,8 +130,8 @@ struct PlugRecoveryTests {
         try await plugs.append(6...9)
         isCut.withLock { $0 = false }
         try await ReplicatedController(plugs[0]).checkDigest()
-        try await until { third.replica.machine.failure != nil }
-        #expect(third.replica.machine.failure?.code == .digestMismatch)
+        try await until { third.replica.stateMachine.failure != nil }
+        #expect(third.replica.stateMachine.failure?.code == .digestMismatch)
         try await plugs.append(10...12, to: 1)
         #expect(try await Plugs.count(plugs[0]) == 12)
         await plugs.end()
@@ -145,68 +145,8 @@ struct PlugRecoveryTests {
         let (engine, plug) = (try MemoryEngine(), try await Plugs.open(plugs.path(0), "m0"))
         try await engine.start(0, plug)
         #expect(await Self.code { try await ReplicatedController(plug).checkDigest() } == .logWentBack)
-        #expect(plug.replica.machine.failure?.code == .logWentBack)
+        #expect(plug.replica.stateMachine.failure?.code == .logWentBack)
         await engine.end()
         await plug.close()
-    }
-}
-
-@Suite("The leader on an engine with callbacks", .timeLimit(.minutes(10))) struct PlugLeaderTests {
-    /// Whether `body` returns a value.
-    private static func succeeds<Value>(_ body: () async throws -> Value?) async -> Bool { (try? await body()) != nil }
-
-    @Test("one member leads, and another one after it has stopped") func leads() async throws {
-        let (engine, directory) = (try MemoryEngine(), try TemporaryDirectory())
-        let working = Mutex<[String]>([])
-        var plugs: [RaftPlug] = []
-        for member in 0..<3 {
-            let plug = try await Plugs.open(directory.appending("m\(member)"), "m\(member)") { replica in
-                working.withLock { $0.append(replica.options.name) }
-                try await Task.sleep(for: .seconds(3600))
-            }
-            try await engine.start(member, plug)
-            plugs.append(plug)
-        }
-        try await until { working.withLock { $0.count } == 1 }
-        let first = try #require(working.withLock { $0.first })
-        let leader = try #require(plugs.firstIndex { $0.replica.options.name == first })
-        try await engine.stop(leader)
-        await plugs[leader].close()
-        try await until { working.withLock { $0.count } > 1 }
-        #expect(working.withLock { $0[1] } != first)
-        await engine.end()
-        for plug in plugs { await plug.close() }
-    }
-
-    @Test("a command of a replaced leader changes nothing, even if that has not noticed") func replaced() async throws {
-        let plugs = try await Plugs()
-        let engine = plugs.engine
-        let leading = Mutex<Set<Int>>([0])
-        for (member, plug) in plugs.members {
-            plug.connect(
-                isLeading: { leading.withLock { $0.contains(member) } },
-                propose: { try await engine.propose($0) }
-            )
-        }
-        // Another member may have led before, and may still end this one's first session.
-        var session: ReplicaSession?
-        try await until {
-            session = plugs[0].replica.leaderSession
-            return await Self.succeeds { try await session?.checkDigest() }
-        }
-        let old = try #require(session)
-        leading.withLock { $0 = [0, 1] }
-        try await until { plugs[1].replica.isLeading }
-        await #expect { try await old.execute(.demoteAndPromote("us", ifEpoch: nil)) } throws: { error in
-            (error as? HoldfastError)?.code == .sessionExpired
-        }
-        let controller = ReplicatedController(plugs[2])
-        #expect(try await controller.machine().epoch == 1)
-        // The earlier leader campaigns again, and may end the other's session before this command.
-        try await until {
-            _ = try? await plugs[1].replica.leaderSession?.execute(.demoteAndPromote("us", ifEpoch: 1))
-            return try await controller.machine().epoch == 2
-        }
-        await plugs.end()
     }
 }

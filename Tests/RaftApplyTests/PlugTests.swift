@@ -41,8 +41,8 @@ import Testing
             let plug = try await Plugs.open(directory.appending("m"))
             for entry in entries { plug.apply(entry.command, at: entry.index) }
             try plug.sync()
-            #expect(plug.replica.machine.applied.index == last.index)
-            #expect(try await plug.replica.machine.statistics().map(\.entries) == [0, 20, 0])
+            #expect(plug.replica.stateMachine.applied.index == last.index)
+            #expect(try await plug.replica.stateMachine.statistics().map(\.entries) == [0, 20, 0])
             await plug.close()
         }
     }

@@ -72,7 +72,7 @@ final class Replicas {
         runs.remove(at: place)
         run.cancel()
         let error = await run.value
-        await replica.machine.close()
+        await replica.stateMachine.close()
         return error
     }
 
@@ -92,7 +92,7 @@ final class Replicas {
             var digests: Set<String?> = []
             for replica in replicas {
                 try await replica.wait(for: .index(index))
-                digests.insert(try await replica.machine.storedDigests()[index])
+                digests.insert(try await replica.stateMachine.storedDigests()[index])
             }
             return digests.count == 1 && !digests.contains(nil)
         }

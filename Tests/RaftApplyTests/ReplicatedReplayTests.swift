@@ -62,7 +62,7 @@ private final class Receiver: Sendable {
         #expect(receiver.members.count == 1)
         #expect(try await replicas.haveOneState)
         for replica in replicas.replicas {
-            let queue = try #require(try await replica.machine.statistics().first { $0.region == "eu" })
+            let queue = try #require(try await replica.stateMachine.statistics().first { $0.region == "eu" })
             #expect((queue.entries, queue.acknowledged) == (0, 100))
         }
         await replicas.stopAll()

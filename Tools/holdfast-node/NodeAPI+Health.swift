@@ -13,20 +13,20 @@ extension NodeAPI {
 
     /// Whether the replica works without help; an outage of etcd alone does not change the answer.
     func health() -> Response {
-        let failure = replica.machine.failure
+        let failure = replica.stateMachine.failure
         let missing = replica.missingSnapshot.map { "waits for a snapshot that is newer than index \($0)" }
         let trouble = failure.map { "stopped: \($0)" } ?? missing
         // The replica still works, so a failed trim does not change the status code.
         let trim = replica.trimFailure.map { "; the log grows, since it cannot be trimmed: \($0)" } ?? ""
         return .text(
-            "\(trouble ?? "good"), applied \(replica.machine.applied.index), member \(replica.options.name)\(trim)\n",
+            "\(trouble ?? "good"), applied \(replica.stateMachine.applied.index), member \(replica.options.name)\(trim)\n",
             trouble == nil ? .ok : .serviceUnavailable
         )
     }
 
     /// Whether the process works; if it does not, a supervisor should restart it.
     func live() -> Response {
-        let failure = replica.machine.failure
+        let failure = replica.stateMachine.failure
         return .json(
             .object(
                 JSON.members([
@@ -60,14 +60,15 @@ extension NodeAPI {
         let obstacle = await obstacle(last)
         let answer = JSON.members([
             "ready": .bool(obstacle == nil), "member": .string(replica.options.name),
-            "appliedIndex": .unsigned(replica.machine.applied.index), "lastIndex": last.map { .unsigned($0) } ?? .null,
+            "appliedIndex": .unsigned(replica.stateMachine.applied.index),
+            "lastIndex": last.map { .unsigned($0) } ?? .null,
             "reason": obstacle.map { .string($0.reason) }, "message": obstacle.map { .string($0.message) },
         ])
         return .json(.object(answer), obstacle == nil ? .ok : .serviceUnavailable)
     }
 
     private func obstacle(_ last: UInt64?) async -> (reason: String, message: String)? {
-        if let failure = replica.machine.failure { return ("stopped", "The replica has stopped: \(failure)") }
+        if let failure = replica.stateMachine.failure { return ("stopped", "The replica has stopped: \(failure)") }
         if let missing = replica.missingSnapshot {
             return (
                 "needsSnapshot",
@@ -80,12 +81,12 @@ extension NodeAPI {
         let replica = replica
         let reached = await within(Self.catchUpMilliseconds) { try? await replica.wait(for: .index(last)) }
         guard reached != nil else {
-            let applied = replica.machine.applied.index
+            let applied = replica.stateMachine.applied.index
             return (
                 "behind", "The replica has applied index \(applied), but the log ends at \(last). It is catching up."
             )
         }
-        guard replica.machine.machine != nil else {
+        guard replica.stateMachine.machine != nil else {
             return ("notConfigured", "There is no deployment yet. Create one with POST /configure.")
         }
         return nil

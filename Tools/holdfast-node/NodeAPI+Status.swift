@@ -22,7 +22,7 @@ extension NodeAPI {
             regions.append(
                 .object(
                     queue.members(status) + [
-                        ("oldestMs", .integer(queue.oldestMilliseconds(at: replica.machine.time))),
+                        ("oldestMs", .integer(queue.oldestMilliseconds(at: replica.stateMachine.time))),
                         ("needsResync", .bool(queue.needsResync)), ("pauseReason", .string(queue.pauseReason)),
                         ("replay", settings.json(queue.region)),
                         ("hasAddress", sends.map { .bool($0[queue.region.rawValue] != nil) } ?? .null),

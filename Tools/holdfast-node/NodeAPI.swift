@@ -211,7 +211,7 @@ struct NodeAPI: Sendable {
 
     /// The events, and the acting primary as far as this replica has applied the log.
     private func lead(_ events: [FailoverEvent]) -> Response {
-        replica.machine.machine.map { .json($0.json(events)) }
+        replica.stateMachine.machine.map { .json($0.json(events)) }
             ?? .json(.object([("events", .array(events.map(\.json)))]))
     }
 
@@ -237,14 +237,14 @@ struct NodeAPI: Sendable {
 
     private func digest(_ query: Query) async throws -> JSON {
         if let index = try query.number("index") { return try await digest(at: index) }
-        let (position, digest) = try await replica.machine.digest()
+        let (position, digest) = try await replica.stateMachine.digest()
         return json(digest, at: position.index)
     }
 
     /// The digest that was stored at an index; waits until this replica has applied the index.
     private func digest(at index: UInt64) async throws -> JSON {
         try await replica.wait(for: .index(index))
-        guard let digest = try await replica.machine.storedDigests()[index] else {
+        guard let digest = try await replica.stateMachine.storedDigests()[index] else {
             throw BadRequest("No digest is stored for index \(index). POST /check-digest stores one.")
         }
         return json(digest, at: index)

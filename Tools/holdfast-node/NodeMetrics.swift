@@ -86,12 +86,12 @@ extension ReplicaView {
 
     /// Adds the metrics that the replica knows without etcd.
     fileprivate func add(to exposition: inout Exposition, _ replica: Replica) {
-        let now = replica.machine.time
+        let now = replica.stateMachine.time
         let own: [(String, String, UInt64)] = [
             ("holdfast_replica_applied_index", "The index of the last applied log entry.", index),
             (
                 "holdfast_replica_stopped", "1 if the replica has stopped; its log has the reason.",
-                replica.machine.failure == nil ? 0 : 1
+                replica.stateMachine.failure == nil ? 0 : 1
             ),
             ("holdfast_replica_leading", "1 while the replica leads.", replica.isLeading ? 1 : 0),
             (

@@ -128,14 +128,14 @@ struct Run: AsyncParsableCommand {
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
         var storeOptions = StoreOptions.standard
         storeOptions.logger = logger
-        let machine = try await FailoverStateMachine.open(
+        let stateMachine = try await FailoverStateMachine.open(
             at: directory + "/replica",
             cluster: cluster,
             options: storeOptions
         )
         let snapshots = HTTPSnapshots(directory: directory + "/snapshots", endpoint)
         let deliveries = Deliveries(sinks.map(\.0), logger)
-        let replica = Replica(machine, log, transport: snapshots, options: options(logger, executor)) { replica in
+        let replica = Replica(stateMachine, log, transport: snapshots, options: options(logger, executor)) { replica in
             try await Self.replay(replica, sinks, deliveries)
         }
         let api = NodeAPI(
@@ -148,7 +148,10 @@ struct Run: AsyncParsableCommand {
             endpoint: endpoint
         )
         let ownName = NodeName(name, of: endpoint.base, in: log, lookEveryMilliseconds: maintenance)
-        logger.notice("Ready", metadata: ["holdfast.http": "\(listen)", "holdfast.index": "\(machine.applied.index)"])
+        logger.notice(
+            "Ready",
+            metadata: ["holdfast.http": "\(listen)", "holdfast.index": "\(stateMachine.applied.index)"]
+        )
         do {
             try await withThrowingTaskGroup { group in
                 group.addTask { try await replica.run() }
@@ -158,12 +161,12 @@ struct Run: AsyncParsableCommand {
                 for try await _ in group {}
             }
         } catch {
-            await machine.close()
+            await stateMachine.close()
             // If the process was asked to end, this is no failure.
             guard Task.isCancelled else { throw error }
             return
         }
-        await machine.close()
+        await stateMachine.close()
     }
 
     /// Sends the queues of those regions that are part of the deployment, once there is one.
@@ -174,7 +177,7 @@ struct Run: AsyncParsableCommand {
     ) async throws {
         let controller = ReplicatedController(replica)
         while !sinks.isEmpty, !Task.isCancelled {
-            let regions = Set(replica.machine.machine?.configuration.regions ?? [])
+            let regions = Set(replica.stateMachine.machine?.configuration.regions ?? [])
             let known = sinks.filter { regions.contains($0.0) }
             guard !known.isEmpty else {
                 try await Task.sleep(for: .milliseconds(200))
@@ -189,7 +192,7 @@ struct Run: AsyncParsableCommand {
             }
             var senders: [RegionID: any ReplayTarget] = [:]
             for (region, url) in known {
-                let sink = HTTPSink(url: url, member: replica.options.name) { replica.machine.machine?.epoch ?? 0 }
+                let sink = HTTPSink(url: url, member: replica.options.name) { replica.stateMachine.machine?.epoch ?? 0 }
                 senders[region] = deliveries.watching(sink, controller)
             }
             try await ReplayService(controller, sinks: senders).run()

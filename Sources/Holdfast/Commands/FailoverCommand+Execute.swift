@@ -31,9 +31,7 @@ extension FailoverCommand {
             return try Self.append(regions, frames, ifEpoch, now, comparesRepeated: compares, &transaction)
         case .acknowledge(let region, let through, let batch, let ifEpoch):
             try transaction.checkEpoch(ifEpoch)
-            if let batch { try transaction.checkQueue(batch.queue, of: region) }
-            let sent = batch.map { (entries: Int($0.entries), goneBefore: $0.goneBefore) }
-            return .acknowledged(try transaction.acknowledge(region, through: through, of: sent, now: now))
+            return .acknowledged(try transaction.acknowledge(region, through: through, of: batch, now: now))
         case .drain(let region, let max):
             return .drained(try transaction.drain(region, max: Int(max), bytesMax: Self.drainBytesMax, now: now))
         case .setLimits(let region, let limits): try transaction.setLimits([region: limits])

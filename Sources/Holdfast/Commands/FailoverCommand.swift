@@ -50,20 +50,6 @@ package enum FailoverCommand: Sendable, Hashable {
         }
     }
 
-    /// The batch that an acknowledgement is about.
-    package struct SentBatch: Sendable, Hashable {
-        package var queue: UInt32
-        package var entries: UInt32
-        /// The number of entries that had left the queue undelivered by the time when the batch was read.
-        package var goneBefore: UInt64
-
-        package init(queue: UInt32, entries: UInt32, goneBefore: UInt64) {
-            self.queue = queue
-            self.entries = entries
-            self.goneBefore = goneBefore
-        }
-    }
-
     /// A position of one queue.
     package struct QueuePlace: Sendable, Hashable {
         package var queue: UInt32

@@ -64,7 +64,7 @@ enum ConformanceWrites {
         var digests: Set<String> = []
         for controller in controllers {
             try await controller.replica.wait(for: .linearizable)
-            digests.insert(try await controller.replica.machine.storedDigests()[index] ?? "none")
+            digests.insert(try await controller.replica.stateMachine.storedDigests()[index] ?? "none")
         }
         try demand(digests.count == 1 && !digests.contains("none"), "the members' states differ: \(digests.sorted())")
     }

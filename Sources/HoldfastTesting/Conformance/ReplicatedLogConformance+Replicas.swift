@@ -114,7 +114,7 @@ private struct LogMember {
     func stop() async {
         running.cancel()
         await running.value
-        await controller.replica.machine.close()
+        await controller.replica.stateMachine.close()
         await log.close()
     }
 

@@ -15,7 +15,7 @@ extension Replica {
     /// Ends the sessions of leaders before the one with this session.
     func endLeaders(before session: SessionID) async throws(HoldfastError) {
         try await wait(for: .index(session.index))
-        let open = try await machine.leaderSessions()
+        let open = try await stateMachine.leaderSessions()
         for earlier in open where earlier.index < session.index { try await end(earlier) }
     }
 

@@ -47,14 +47,14 @@ final class PluggedEngine: ConsensusEngine {
     let handed = HandedEntries()
     /// The index of the first command, if the member was empty then and has restored no snapshot since.
     let begin = Lock<UInt64?>(nil)
-    private let machine: FailoverStateMachine
+    private let stateMachine: FailoverStateMachine
     private let options: ReplicaOptions
     private let source: any TimeSource
     private let process = UInt64.random(in: 1...(.max))
     private let state: Lock<State>
 
-    init(_ machine: FailoverStateMachine, _ options: ReplicaOptions, _ source: any TimeSource) {
-        (self.machine, self.options, self.source) = (machine, options, source)
+    init(_ stateMachine: FailoverStateMachine, _ options: ReplicaOptions, _ source: any TimeSource) {
+        (self.stateMachine, self.options, self.source) = (stateMachine, options, source)
         // Another member may lead, and this one has not heard of it yet.
         state = Lock(State(leader: (0, source.elapsedMilliseconds)))
     }
@@ -115,7 +115,7 @@ final class PluggedEngine: ConsensusEngine {
         guard let connection = state.withLock({ $0.connection }) else {
             throw Self.error(.logUnavailable, "the plug is not connected to it, or was closed. Call 'connect'")
         }
-        let (before, key) = (machine.applied.index, XXH3.hash128(entry.span))
+        let (before, key) = (stateMachine.applied.index, XXH3.hash128(entry.span))
         defer { state.withLock { $0.expected[key] = nil } }
         let index = try await answer { answer in
             self.state.withLock { $0.expected[key] = answer }
@@ -123,12 +123,12 @@ final class PluggedEngine: ConsensusEngine {
             await self.hasten(connection) { self.state.withLock { $0.expected[key] != nil } }
         }
         guard index > before else {
-            throw machine.stop(
+            throw stateMachine.stop(
                 Self.error(
                     .logWentBack,
                     "a new entry has index \(index), but \(before) was applied before. The engine's log was created again, "
                         + "or restored from an older state. Nothing was changed. If that was intended, remove this "
-                        + "member's directory '\(machine.path)', or keep it: it may have commands that the log has lost"
+                        + "member's directory '\(stateMachine.path)', or keep it: it may have commands that the log has lost"
                 )
             )
         }

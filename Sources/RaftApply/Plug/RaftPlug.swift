@@ -7,7 +7,7 @@ public import ReplayStore
 /// restore one.
 ///
 /// ```swift
-/// let plug = RaftPlug(machine, options: ReplicaOptions(name: "n1"))
+/// let plug = RaftPlug(stateMachine, options: ReplicaOptions(name: "n1"))
 /// let engine = try MyEngine(
 ///     apply: { bytes, index in plug.apply(bytes, at: index) },
 ///     snapshot: { path in try plug.snapshot(to: path) },
@@ -30,18 +30,18 @@ public final class RaftPlug: Sendable {
     /// Starts a member over an open state machine.
     ///
     /// - Parameters:
-    ///   - machine: The open state machine, which ``close()`` closes.
+    ///   - stateMachine: The open state machine, which ``close()`` closes.
     ///   - options: The options of the member. Its name must be another one on each member, and the same after a restart:
     ///     use the engine's own. The options for the log, for snapshots and for the executor have no effect.
     ///   - whileLeading: Work that only one member may do, such as sending the queues to their regions; see ``Replica``.
     ///   - time: The clock for proposals.
     public init(
-        _ machine: FailoverStateMachine,
+        _ stateMachine: FailoverStateMachine,
         options: ReplicaOptions,
         whileLeading: (@Sendable (Replica) async throws -> Void)? = nil,
         time: any TimeSource = SystemTime()
     ) {
-        let engine = PluggedEngine(machine, options, time)
+        let engine = PluggedEngine(stateMachine, options, time)
         // A callback can block a thread that runs Swift's tasks, and wait there for entries. So a thread of the plug
         // applies them.
         // The user's own work must not hold it up.
@@ -51,10 +51,10 @@ public final class RaftPlug: Sendable {
                 try await withTaskExecutorPreference(globalConcurrentExecutor) { try await work(replica) }
             }
         }
-        let replica = Replica(machine, engine, .callbacks(engine), options, work, time)
+        let replica = Replica(stateMachine, engine, .callbacks(engine), options, work, time)
         (self.engine, self.replica) = (engine, replica)
         running = Task(executorPreference: HandedExecutor { thread.async(execute: $0) }) {
-            // The error is also in `machine.failure`, and every call throws it.
+            // The error is also in `stateMachine.failure`, and every call throws it.
             try? await replica.run()
         }
     }
@@ -81,7 +81,7 @@ public final class RaftPlug: Sendable {
     ///
     /// The entries must come in order, and without those that are the engine's own, or with these as empty ones. The call
     /// returns before the entry is applied, but waits for the disk while 32 MiB of entries are ahead. After a restart, the
-    /// engine must repeat everything after its last snapshot, or after the index in `machine.applied`: the newest entries
+    /// engine must repeat everything after its last snapshot, or after the index in `stateMachine.applied`: the newest entries
     /// were in memory only. If the member has stopped, the call does nothing, and each snapshot fails.
     public func apply(_ entry: some Sequence<UInt8>, at index: UInt64) {
         engine.handed.put(LogEntry(index: index, command: Array(entry)))
@@ -95,7 +95,7 @@ public final class RaftPlug: Sendable {
     public func sync() throws(HoldfastError) {
         try wait { () async throws(HoldfastError) in
             try await self.pause().resume()
-            _ = try await self.replica.machine.sync()
+            _ = try await self.replica.stateMachine.sync()
         }
     }
 
@@ -110,11 +110,11 @@ public final class RaftPlug: Sendable {
     public func snapshot(to path: String) throws(HoldfastError) {
         try wait { () async throws(HoldfastError) in
             try await self.pause().resume()
-            let machine = self.replica.machine
+            let stateMachine = self.replica.stateMachine
             let scratch = path + ".new"
             try Self.removeLeftovers(of: scratch)
-            let store = machine.storeName
-            var manifest = try await machine.writeSnapshot(to: scratch)
+            let store = stateMachine.storeName
+            var manifest = try await stateMachine.writeSnapshot(to: scratch)
             manifest.member = self.replica.options.name
             try SnapshotFile(manifest, store: store).append(to: scratch)
             try system { () throws(SystemError) in
@@ -122,7 +122,7 @@ public final class RaftPlug: Sendable {
                 try FileSystem.syncDirectory(FileSystem.parent(of: path))
             }
             // The engine will not repeat these entries, and some are only in memory until now.
-            _ = try await machine.sync()
+            _ = try await stateMachine.sync()
         }
     }
 
@@ -150,7 +150,7 @@ public final class RaftPlug: Sendable {
             let pause = try await self.pause()
             defer { pause.resume() }
             let (replica, file) = (self.replica, try SnapshotFile(of: path))
-            guard file.manifest.member != replica.options.name || !replica.machine.directory.distrusts(file.store)
+            guard file.manifest.member != replica.options.name || !replica.stateMachine.directory.distrusts(file.store)
             else {
                 throw HoldfastError(
                     code: .needsSnapshot,
@@ -159,7 +159,7 @@ public final class RaftPlug: Sendable {
                         + "Remove the engine's data of this member, so that it gets a snapshot of another one."
                 )
             }
-            let isNew = try await replica.machine.install(file.manifest, overNewer: file.isRollback) {
+            let isNew = try await replica.stateMachine.install(file.manifest, overNewer: file.isRollback) {
                 (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
             }
             guard isNew else { return }
@@ -194,13 +194,13 @@ public final class RaftPlug: Sendable {
         running.cancel()
         await running.value
         engine.close()
-        await replica.machine.close()
+        await replica.stateMachine.close()
     }
 
     /// Waits until everything that was handed over is applied; nothing more is applied until the result is resumed.
     private func pause() async throws(HoldfastError) -> CheckedContinuation<Void, Never> {
         if let pause = await engine.handed.pause() { return pause }
-        throw replica.machine.failure
+        throw replica.stateMachine.failure
             ?? HoldfastError(code: .closed, message: "The plug was closed. Nothing was written or changed.")
     }
 

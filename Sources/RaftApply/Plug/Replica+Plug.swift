@@ -14,7 +14,7 @@ extension Replica {
                     try await take(entries, of: engine)
                 } catch {
                     engine.handed.end()
-                    return machine.stop(error)
+                    return stateMachine.stop(error)
                 }
             case .pause(let waiting):
                 await withCheckedContinuation { waiting.resume(returning: $0) }
@@ -28,7 +28,7 @@ extension Replica {
         // An empty entry is one of the engine itself.
         let commands = entries.filter { !$0.command.isEmpty && !PluggedEngine.isNote($0) }
         if let first = commands.first {
-            if machine.applied.index == 0 { engine.begin.withLock { $0 = first.index } }
+            if stateMachine.applied.index == 0 { engine.begin.withLock { $0 = first.index } }
             if let begin = engine.begin.withLock({ $0 }) { try checkBegin(begin, commands) }
             try await take(commands)
         }

@@ -21,7 +21,7 @@ extension Replica {
         _ log: any ReplicatedLog,
         _ transport: any SnapshotTransport
     ) async throws(HoldfastError) {
-        let index = machine.applied.index
+        let index = stateMachine.applied.index
         guard let newest = try await log.newestSnapshot(),
             newest.index > index, index == 0 || newest.index - index > Self.readEntriesMax
         else { return }
@@ -47,7 +47,7 @@ extension Replica {
                 code: .needsSnapshot,
                 message:
                     "The log has forgotten everything up to index \(index), and this replica has applied "
-                    + "\(machine.applied.index). It has no way to fetch a snapshot: give it a transport, or a copy of "
+                    + "\(stateMachine.applied.index). It has no way to fetch a snapshot: give it a transport, or a copy of "
                     + "another member's directory."
             )
         }
@@ -75,12 +75,12 @@ extension Replica {
             )
         }
         options.logger.notice("Fetching a snapshot", metadata: ["holdfast.index": "\(manifest.index)"])
-        let scratch = try machine.directory.scratch("fetched")
+        let scratch = try stateMachine.directory.scratch("fetched")
         try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
         defer { try? FileSystem.removeTree(scratch) }
         try await transport.fetch(manifest, to: scratch + "/snapshot")
         do throws(HoldfastError) {
-            try await machine.installSnapshot(from: scratch + "/snapshot", manifest)
+            try await stateMachine.installSnapshot(from: scratch + "/snapshot", manifest)
         } catch {
             // The fetched file is invalid, and the state is unchanged. Try again: the next file may be valid.
             guard error.code == .damaged else { throw error }
@@ -92,11 +92,11 @@ extension Replica {
 
     /// Tells the callers that a snapshot has replaced the state.
     func hasNewState() {
-        clock.applied(machine.time)
+        clock.applied(stateMachine.time)
         // Callers may wait for commands that the snapshot includes. They propose them again and get the stored
         // outcomes.
         proposals.askAgain()
-        applied.reach(machine.applied.index)
+        applied.reach(stateMachine.applied.index)
     }
 
     /// Waits until this replica has caught up with the log: before that, it would learn the outcome of a proposal too
@@ -116,11 +116,11 @@ extension Replica {
             return await group.next() ?? false
         }
         guard !isThere else { return }
-        if let failure = machine.failure { throw failure }
+        if let failure = stateMachine.failure { throw failure }
         throw HoldfastError(
             code: Task.isCancelled ? .cancelled : .logUnavailable,
             message:
-                "This replica has applied index \(machine.applied.index) of \(end), and catches up. Nothing was "
+                "This replica has applied index \(stateMachine.applied.index) of \(end), and catches up. Nothing was "
                 + "proposed: ask another member, or call again."
         )
     }

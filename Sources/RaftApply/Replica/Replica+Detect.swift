@@ -12,7 +12,7 @@ extension Replica {
     /// the log for a while, it cannot report them. Then it refuses heartbeats, so that the region sends them to another
     /// replica.
     func hear(_ region: RegionID) throws(HoldfastError) -> Bool {
-        guard let machine = machine.machine else {
+        guard let machine = stateMachine.machine else {
             throw HoldfastError(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
         }
         let status: RegionStatus
@@ -57,7 +57,7 @@ extension Replica {
                 options.logger.debug("The regions' silence was not reported", metadata: ["holdfast.error": "\(error)"])
             }
             wakeReplays(&seen)
-            let suspectAfter = machine.machine?.configuration.suspectAfterMilliseconds ?? .max
+            let suspectAfter = stateMachine.machine?.configuration.suspectAfterMilliseconds ?? .max
             // Throws only if the task is cancelled, which ends the loop.
             try? await clock.source.sleep(milliseconds: min(max(suspectAfter / 16, 1), 1000))
         }
@@ -65,11 +65,11 @@ extension Replica {
 
     /// Tells the replays about heartbeats that other members have received: a region that is back gets its queue.
     private func wakeReplays(_ seen: inout [RegionID: Timestamp]) {
-        for status in machine.machine?.statuses ?? [] {
+        for status in stateMachine.machine?.statuses ?? [] {
             guard let before = seen.updateValue(status.lastSeen, forKey: status.region), before < status.lastSeen else {
                 continue
             }
-            machine.store.heartbeats.wake(status.region)
+            stateMachine.store.heartbeats.wake(status.region)
         }
     }
 
@@ -78,7 +78,7 @@ extension Replica {
         _ session: ReplicaSession,
         isLeading: Bool
     ) async throws(HoldfastError) {
-        guard missingSnapshot == nil, let machine = machine.machine else { return }
+        guard missingSnapshot == nil, let machine = stateMachine.machine else { return }
         let elapsed = clock.source.elapsedMilliseconds
         let heard = heard.withLock { $0.mapValues { max(0, elapsed - $0) } }
         if let silences = watch.look(machine, heard: heard, now: clock.now.time, isLeading: isLeading) {
@@ -89,12 +89,12 @@ extension Replica {
 
     /// Promotes another region if the acting primary is suspect and automatic failover is on.
     private func replacePrimary(_ session: ReplicaSession) async throws(HoldfastError) {
-        guard let machine = machine.machine, machine.configuration.automaticFailover,
+        guard let machine = stateMachine.machine, machine.configuration.automaticFailover,
             let primary = try? machine.status(of: machine.actingPrimary), primary.state == .suspect
         else { return }
         // Try the command on a copy first, because each refused command would be an entry of the log.
         var trial = machine
-        guard (try? trial.demoteAndPromote(primary.region, pending: [:], now: machine.time)) != nil else { return }
+        guard (try? trial.demoteAndPromote(primary.region, pending: [:], now: stateMachine.time)) != nil else { return }
         do throws(HoldfastError) {
             let command = FailoverCommand.demoteAndPromote(primary.region, ifEpoch: machine.epoch)
             let outcome = try await session.execute(command)

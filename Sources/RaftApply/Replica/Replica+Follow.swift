@@ -25,7 +25,9 @@ extension Replica {
                 }
                 wait = Backoff()
             } catch {
-                guard error.code == .logUnavailable || error.code == .outcomeUnknown else { return machine.stop(error) }
+                guard error.code == .logUnavailable || error.code == .outcomeUnknown else {
+                    return stateMachine.stop(error)
+                }
                 if outage.turn() != nil {
                     options.logger.warning("The log cannot be reached", metadata: ["holdfast.error": "\(error)"])
                 }
@@ -39,13 +41,13 @@ extension Replica {
     /// applied.
     private func checkIdentity(of log: any ReplicatedLog) async throws(HoldfastError) {
         // Read the applied index first: entries may be applied while the log answers.
-        let index = machine.applied.index
+        let index = stateMachine.applied.index
         let identity = try await log.identity()
-        guard identity.cluster == machine.cluster else {
+        guard identity.cluster == stateMachine.cluster else {
             throw HoldfastError(
                 code: .logWentBack,
                 message:
-                    "The log is \(identity.cluster.hex), and this replica's is \(machine.cluster.hex): the log was "
+                    "The log is \(identity.cluster.hex), and this replica's is \(stateMachine.cluster.hex): the log was "
                     + "recreated. Nothing was applied. Point the replica to its log, or begin with a new directory."
             )
         }
@@ -68,7 +70,7 @@ extension Replica {
     /// Such a log was restored from an older state, and has grown since. If the log has deleted the entry, this cannot
     /// be checked.
     private func checkLast(_ log: any ReplicatedLog) async throws {
-        let index = machine.applied.index
+        let index = stateMachine.applied.index
         guard index > 0 else { return }
         for try await delivery in log.entries(after: index - 1) {
             guard case .entries(let entries) = delivery else { return }
@@ -83,7 +85,7 @@ extension Replica {
                 )
             }
             // `apply` throws if this is not the command that was applied.
-            _ = try await machine.apply([entry])
+            _ = try await stateMachine.apply([entry])
             return
         }
     }
@@ -92,8 +94,8 @@ extension Replica {
     ///
     /// - Returns: The index up to which entries are missing; a snapshot has them.
     private func applyEntries(_ log: any ReplicatedLog) async throws -> UInt64? {
-        for try await delivery in log.entries(after: machine.applied.index) {
-            if let failure = machine.failure { throw failure }
+        for try await delivery in log.entries(after: stateMachine.applied.index) {
+            if let failure = stateMachine.failure { throw failure }
             switch delivery {
             case .entries(let entries):
                 try await take(entries)
@@ -119,9 +121,9 @@ extension Replica {
 
     /// Applies entries, and delivers the outcomes of this process's proposals.
     func take(_ entries: [LogEntry]) async throws(HoldfastError) {
-        let results = try await machine.apply(entries)
-        clock.applied(machine.time)
+        let results = try await stateMachine.apply(entries)
+        clock.applied(stateMachine.time)
         for result in results { proposals.resolve(result) }
-        applied.reach(machine.applied.index)
+        applied.reach(stateMachine.applied.index)
     }
 }

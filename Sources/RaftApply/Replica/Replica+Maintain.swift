@@ -10,11 +10,13 @@ extension Replica {
     func maintain() async -> HoldfastError? {
         while !Task.isCancelled {
             do throws(HoldfastError) {
-                let digests = try await machine.storedDigests()
+                let digests = try await stateMachine.storedDigests()
                 try await tellOthers(digests)
                 try await compareDigests(digests)
             } catch {
-                guard error.code == .logUnavailable || error.code == .outcomeUnknown else { return machine.stop(error) }
+                guard error.code == .logUnavailable || error.code == .outcomeUnknown else {
+                    return stateMachine.stop(error)
+                }
             }
             // Throws only if the task is cancelled, which ends the loop.
             try? await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)
@@ -23,7 +25,7 @@ extension Replica {
     }
 
     private func tellOthers(_ digests: [UInt64: String]) async throws(HoldfastError) {
-        let synced = try await machine.sync()
+        let synced = try await stateMachine.sync()
         let newest = digests.max { $0.key < $1.key }
         var report = MemberReport(
             member: options.name,
@@ -104,7 +106,7 @@ extension Replica {
                     metadata: ["holdfast.error": "\(error)"]
                 )
             }
-            if let failure = machine.failure { return failure }
+            if let failure = stateMachine.failure { return failure }
             await wait.pause(clock.source)
         }
         return nil
@@ -123,15 +125,15 @@ extension Replica {
     }
 
     private func lookAfter(_ session: ReplicaSession) async throws {
-        var digestAt = machine.applied.index
+        var digestAt = stateMachine.applied.index
         var wanted = WantedSnapshot()
         while !Task.isCancelled {
-            if let failure = machine.failure { throw failure }
+            if let failure = stateMachine.failure { throw failure }
             guard missingSnapshot == nil else {
                 throw HoldfastError(code: .notLeader, message: "This replica waits for a snapshot, and leads no more.")
             }
             guard !session.isOver else { throw HoldfastError(code: .notLeader, message: "Another member has led.") }
-            if machine.applied.index >= digestAt + ReplicationLimits.digestInterval {
+            if stateMachine.applied.index >= digestAt + ReplicationLimits.digestInterval {
                 digestAt = try await session.checkDigest()
             }
             if case .log(let log, let transport) = source {
@@ -139,7 +141,7 @@ extension Replica {
                 if let transport, try await isSnapshotDue(log, members, &wanted) {
                     // Only a snapshot with a higher index replaces the published one. In a quiet log, this entry raises
                     // the index.
-                    if wanted.index == machine.applied.index { _ = try await session.checkDigest() }
+                    if wanted.index == stateMachine.applied.index { _ = try await session.checkDigest() }
                     try await publishSnapshot(through: transport)
                     growth.withLock { $0.snapshotTaken() }
                 }
@@ -158,7 +160,7 @@ extension Replica {
         _ wanted: inout WantedSnapshot
     ) async throws(HoldfastError) -> Bool {
         if growth.withLock({ $0.sinceSnapshot }) >= options.snapshotEveryBytes { return true }
-        guard let missing = members.compactMap(\.missingSnapshot).max(), missing <= machine.applied.index,
+        guard let missing = members.compactMap(\.missingSnapshot).max(), missing <= stateMachine.applied.index,
             missing == (try await log.newestSnapshot()?.index ?? 0)
         else { return false }
         return wanted.isMissed(missing)
@@ -166,10 +168,10 @@ extension Replica {
 
     /// Writes a snapshot, offers it to the other members, and publishes its manifest.
     package func publishSnapshot(through transport: any SnapshotTransport) async throws(HoldfastError) {
-        let scratch = try machine.directory.scratch("offered-\(UInt64.random(in: 0...(.max)))")
+        let scratch = try stateMachine.directory.scratch("offered-\(UInt64.random(in: 0...(.max)))")
         try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
         defer { try? FileSystem.removeTree(scratch) }
-        var manifest = try await machine.writeSnapshot(to: scratch + "/snapshot")
+        var manifest = try await stateMachine.writeSnapshot(to: scratch + "/snapshot")
         manifest.member = options.name
         manifest = try await transport.offer(scratch + "/snapshot", manifest)
         try await log.publish(manifest)

@@ -24,16 +24,16 @@ extension Replica {
         let index: UInt64
         switch consistency {
         case .local:
-            if let failure = machine.failure { throw failure }
-            return machine.applied.index
+            if let failure = stateMachine.failure { throw failure }
+            return stateMachine.applied.index
         case .index(let wanted): index = wanted
         case .linearizable: index = try await engine.barrier()
         }
         guard await applied.wait(for: index) else {
-            if let failure = machine.failure { throw failure }
+            if let failure = stateMachine.failure { throw failure }
             throw HoldfastError(
                 code: Task.isCancelled ? .cancelled : .logUnavailable,
-                message: "The read needs index \(index), and this replica has applied \(machine.applied.index)."
+                message: "The read needs index \(index), and this replica has applied \(stateMachine.applied.index)."
             )
         }
         return index
@@ -77,7 +77,7 @@ extension Replica {
     ) async throws(HoldfastError) -> UInt64 {
         let index = try await send(CommandEnvelope.checkDigest, [], id, respondedBelow, leadership).index
         // If the command is in the log more than once, it was executed at its first index.
-        return try await machine.storedDigests().keys.filter { $0 <= index }.max() ?? index
+        return try await stateMachine.storedDigests().keys.filter { $0 <= index }.max() ?? index
     }
 
     func send(
@@ -87,7 +87,7 @@ extension Replica {
         _ respondedBelow: UInt64,
         _ leadership: Leadership?
     ) async throws(HoldfastError) -> (outcome: FailoverOutcome, index: UInt64) {
-        if let failure = machine.failure { throw failure }
+        if let failure = stateMachine.failure { throw failure }
         guard payload.count <= Self.payloadBytesMax else {
             throw HoldfastError(
                 code: .tooLarge,
@@ -176,8 +176,8 @@ extension Replica {
             index = try await engine.propose(envelope.encoded(), as: envelope.id, while: leadership)
         }
         // If the replica got the command with a snapshot, only the state has its outcome.
-        if machine.applied.index >= index, !proposals.hasOutcome(of: last),
-            let outcome = try await machine.outcome(of: last, at: index)
+        if stateMachine.applied.index >= index, !proposals.hasOutcome(of: last),
+            let outcome = try await stateMachine.outcome(of: last, at: index)
         {
             return (try read(outcome, of: id), index)
         }

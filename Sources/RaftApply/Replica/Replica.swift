@@ -60,7 +60,10 @@ public final class Replica: Sendable {
     public let engine: any ConsensusEngine
     let source: Source
     /// The state machine.
-    public let machine: FailoverStateMachine
+    public let stateMachine: FailoverStateMachine
+    /// The former name of ``stateMachine``.
+    @available(*, deprecated, renamed: "stateMachine")
+    public var machine: FailoverStateMachine { stateMachine }
     /// How it runs.
     public let options: ReplicaOptions
     let clock: LogClock
@@ -92,7 +95,7 @@ public final class Replica: Sendable {
     /// Until then, it answers late or from an old state: send requests to another replica. The replica of a ``RaftPlug``
     /// does not know the index, and always gives nil: there, a linearizable read ends once it has caught up.
     public var catchingUpTo: UInt64? {
-        guard let last = end.withLock({ $0 }), last > machine.applied.index else { return nil }
+        guard let last = end.withLock({ $0 }), last > stateMachine.applied.index else { return nil }
         return last
     }
 
@@ -123,8 +126,8 @@ public final class Replica: Sendable {
     /// Creates a replica; nothing happens before ``run()``.
     ///
     /// - Parameters:
-    ///   - machine: The open state machine; the caller closes it.
-    ///   - log: The log whose identity the machine was opened with.
+    ///   - stateMachine: The open state machine; the caller closes it.
+    ///   - log: The log whose identity the state machine was opened with.
     ///   - transport: Transfers snapshots between members. Without it, a replica that needs deleted entries stops with
     ///     `needsSnapshot`, and the log keeps every entry that the slowest member needs.
     ///   - options: The options of the replica.
@@ -133,18 +136,18 @@ public final class Replica: Sendable {
     ///     up the leadership, and campaigns again after a moment.
     ///   - time: The clock for proposals.
     public convenience init(
-        _ machine: FailoverStateMachine,
+        _ stateMachine: FailoverStateMachine,
         _ log: any ReplicatedLog,
         transport: (any SnapshotTransport)? = nil,
         options: ReplicaOptions,
         whileLeading: (@Sendable (Replica) async throws -> Void)? = nil,
         time: any TimeSource = SystemTime()
     ) {
-        self.init(machine, log, .log(log, transport), options, whileLeading, time)
+        self.init(stateMachine, log, .log(log, transport), options, whileLeading, time)
     }
 
     init(
-        _ machine: FailoverStateMachine,
+        _ stateMachine: FailoverStateMachine,
         _ engine: any ConsensusEngine,
         _ source: Source,
         _ options: ReplicaOptions,
@@ -152,12 +155,12 @@ public final class Replica: Sendable {
         _ time: any TimeSource
     ) {
         self.whileLeading = whileLeading
-        self.machine = machine
+        self.stateMachine = stateMachine
         self.engine = engine
         self.source = source
         self.options = options
-        clock = LogClock(time, machine.time)
-        applied = AppliedSignal(machine.applied.index)
+        clock = LogClock(time, stateMachine.time)
+        applied = AppliedSignal(stateMachine.applied.index)
         proposals = ProposalTable(options)
     }
 
@@ -190,7 +193,7 @@ public final class Replica: Sendable {
         }
         proposals.end(with: failure)
         applied.end()
-        _ = try? await machine.sync()
+        _ = try? await stateMachine.sync()
         if let failure { throw failure }
     }
 }

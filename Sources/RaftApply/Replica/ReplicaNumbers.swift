@@ -48,7 +48,7 @@ extension Replica {
             // if the log was set back to an older state.
             try await wait(for: .linearizable)
             let time = max(clock.now.time, Timestamp(milliseconds: clock.source.wallMilliseconds))
-            let first = ReplicaNumbers(machine.store.storeID, member: options.name, at: time)
+            let first = ReplicaNumbers(stateMachine.store.storeID, member: options.name, at: time)
             numbers.withLock { $0 = $0 ?? first }
         }
         return numbers.withLock { numbers in

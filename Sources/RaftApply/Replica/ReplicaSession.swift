@@ -56,7 +56,7 @@ package final class ReplicaSession: Sendable {
         let outcome = try await run { (id, respondedBelow) async throws(HoldfastError) in
             try await replica.propose(command, as: id, respondedBelow: respondedBelow, while: leadership).outcome
         }
-        if case .refused(let error) = outcome { throw error.at(replica.machine.path) }
+        if case .refused(let error) = outcome { throw error.at(replica.stateMachine.path) }
         return outcome
     }
 

@@ -372,7 +372,7 @@ final class ReplicaHolder: Sendable {
             last = (state.applied.index, state.applied.command)
             time = state.applied.time
             version = state.applied.version
-            machine = state.machine?.committed
+            machine = state.failover?.committed
         }
     }
 

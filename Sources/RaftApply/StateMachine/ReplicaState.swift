@@ -12,7 +12,7 @@ struct ReplicaState: Sendable {
     var applied = RaftRows.Applied()
     var sessions = SessionTable()
     /// The failover machine of the store; nil before the first command that configures the deployment.
-    var machine: FailoverState?
+    var failover: FailoverState?
     /// The indices of the digests that are kept, in order.
     var digests: [UInt64] = []
 
@@ -34,13 +34,13 @@ struct ReplicaState: Sendable {
         guard !transaction.regions.isEmpty else { return }
         let snapshot = try MachineRows.load(transaction.regions, rows: try transaction.machineRows())
         do throws(FailoverError) {
-            machine = FailoverState(try FailoverMachine(restoring: snapshot), stored: snapshot, time: nil)
+            failover = FailoverState(try FailoverMachine(restoring: snapshot), stored: snapshot, time: nil)
         } catch {
             var damaged = HoldfastError(error)
             damaged.code = .needsSnapshot
             throw damaged
         }
-        transaction.core.failover = machine
+        transaction.core.failover = failover
     }
 
     /// Throws `unknownCommand` if the log uses rules for commands that this program does not know.
@@ -58,7 +58,7 @@ struct ReplicaState: Sendable {
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
         try sessions.store(&transaction, &applied)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
-        machine = transaction.core.failover
+        failover = transaction.core.failover
     }
 
     // MARK: Applying

@@ -73,13 +73,14 @@ public struct ReplayBatch: Sendable {
     @discardableResult
     public func acknowledge() async throws(HoldfastError) -> AcknowledgeReceipt {
         try store.checkClaim(region, claim)
-        let (region, queue, through, now) = (region, queue, through, now)
-        let batch = (entries: entries.count, goneBefore: gone)
+        let (region, through, sent, now) = (region, through, sent, now)
         return try await store.transact(isShort: true) { (transaction) throws(HoldfastError) in
-            try transaction.checkQueue(queue, of: region)
-            return try transaction.acknowledge(region, through: through, of: batch, now: now())
+            try transaction.acknowledge(region, through: through, of: sent, now: now())
         }
     }
+
+    /// The figures that an acknowledgement of this batch needs.
+    package var sent: SentBatch { SentBatch(queue: queue, entries: UInt32(clamping: entries.count), goneBefore: gone) }
 }
 
 /// The batches of one region's queue, from the first entry that is not acknowledged.

@@ -5,14 +5,29 @@ import ReplayFormat
 
 // How entries leave a queue.
 
+/// The batch that an acknowledgement is about.
+package struct SentBatch: Sendable, Hashable {
+    package var queue: UInt32
+    package var entries: UInt32
+    /// The number of entries that had left the queue undelivered by the time when the batch was read.
+    package var goneBefore: UInt64
+
+    package init(queue: UInt32, entries: UInt32, goneBefore: UInt64) {
+        self.queue = queue
+        self.entries = entries
+        self.goneBefore = goneBefore
+    }
+}
+
 extension StoreTransaction {
     /// Removes all entries up to `position`, which the region has received.
     package mutating func acknowledge(
         _ region: RegionID,
         through position: UInt64,
-        of batch: (entries: Int, goneBefore: UInt64)? = nil,
+        of batch: SentBatch? = nil,
         now: Timestamp
     ) throws(HoldfastError) -> AcknowledgeReceipt {
+        if let batch { try checkQueue(batch.queue, of: region) }
         let queue = try queue(region)
         try storeSingles(queue)
         let before = queue.row

@@ -25,7 +25,7 @@ struct Node {
     func run() async throws {
         let plug = try await Member.open(directory, id)
         let member = Member(directory, id, plug, port: port, relay: relay, snapshotEvery: 500)
-        say("started at \(plug.replica.machine.applied.index)")
+        say("started at \(plug.replica.stateMachine.applied.index)")
         while let line = await Self.nextLine() {
             let words = line.split(separator: " ").map(String.init)
             Task {
@@ -50,13 +50,13 @@ struct Node {
         let controller = member.controller
         switch (words.first, words.dropFirst().compactMap { UInt64($0) }) {
         case ("write", let range) where range.count == 2:
-            while member.plug.replica.machine.machine == nil { try await configure(controller) }
+            while member.plug.replica.stateMachine.machine == nil { try await configure(controller) }
             try await write(range[0]...range[1], controller)
             return "write \(range[1])"
         case ("digest", _): return "digest \(try await controller.checkDigest())"
         case ("state", let index) where index.count == 1:
             let count = try await controller.statistics().reduce(0) { $0 + $1.entries }
-            let digest = try await member.plug.replica.machine.storedDigests()[index[0]]
+            let digest = try await member.plug.replica.stateMachine.storedDigests()[index[0]]
             return "state \(digest ?? "none") \(count)"
         case ("numbers", _):
             let entries = try await controller.head(of: "eu", entriesMax: .max, bytesMax: .max, .linearizable)

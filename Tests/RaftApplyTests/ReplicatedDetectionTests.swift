@@ -20,7 +20,7 @@ import Testing
     private static func wait(_ controller: ReplicatedController, _ holds: (FailoverMachine) -> Bool) async throws {
         while true {
             let index = try await controller.replica.wait(for: .linearizable)
-            if let machine = controller.replica.machine.machine, holds(machine) { return }
+            if let machine = controller.replica.stateMachine.machine, holds(machine) { return }
             try await controller.replica.wait(for: .index(index + 1))
         }
     }

@@ -10,36 +10,6 @@ import Synchronization
 import TestSupport
 import Testing
 
-/// One cluster for all cases of a suite, which ends with the suite; each case has a prefix, and so a log, of its own.
-private struct OneCluster: SuiteTrait, TestScoping {
-    @TaskLocal private static var cluster: EtcdCluster?
-    private static let number = Mutex(0)
-
-    @concurrent func provideScope(
-        for test: Test,
-        testCase: Test.Case?,
-        performing function: @Sendable @concurrent () async throws -> Void
-    ) async throws {
-        try await Self.$cluster.withValue(try await EtcdCluster()) { try await function() }
-    }
-
-    static func freshLog() throws -> @Sendable () async throws -> any ReplicatedLog {
-        let cluster = try #require(cluster)
-        let number = number.withLock { number in
-            number += 1
-            return number
-        }
-        return { try cluster.log(prefix: "case-\(number)/") }
-    }
-}
-
-@Suite("The log on etcd", .serialized, OneCluster()) struct EtcdConformanceTests {
-    static let conformance = ReplicatedLogConformance { try OneCluster.freshLog() }
-
-    @Test("the log on etcd meets the contract of a replicated log", arguments: conformance.cases)
-    func conforms(case: ConformanceCase) async throws { try await `case`.run() }
-}
-
 @Suite("Replicas on a real etcd", .serialized) struct EtcdReplicaTests {
     static func options(_ name: String) -> ReplicaOptions {
         var options = ReplicaOptions(name: name)
@@ -106,15 +76,15 @@ private struct OneCluster: SuiteTrait, TestScoping {
         var digests: Set<String?> = []
         for replica in replicas {
             try await replica.wait(for: .index(index))
-            digests.insert(try await replica.machine.storedDigests()[index])
+            digests.insert(try await replica.stateMachine.storedDigests()[index])
         }
         #expect(digests.count == 1 && !digests.contains(nil))
         for run in runs { run.cancel() }
         for run in runs { await run.value }
         for replica in replicas {
-            await replica.machine.close()
+            await replica.stateMachine.close()
             await replica.log.close()
         }
     }
 }
-#endif  // Etcd
+#endif

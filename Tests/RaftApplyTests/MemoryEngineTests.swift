@@ -1,0 +1,22 @@
+import HoldfastTesting
+import RaftApply
+import Testing
+
+@Suite("The engine in memory") struct MemoryEngineTests {
+    static let conformance = RaftPlugConformance { try MemoryEngine(seed: 3, faults: .all) }
+
+    @Test(
+        "a plug passes the conformance suite on an engine that loses, doubles and delays",
+        arguments: conformance.cases
+    )
+    func conforms(case: ConformanceCase) async throws { try await `case`.run() }
+
+    @Test(
+        "the conformance suite of plugs finds each defect, by a case of the broken rule",
+        arguments: PlugDefect.allCases
+    )
+    func catches(defect: PlugDefect) async {
+        let suite = RaftPlugConformance(secondsMax: 10) { try DefectiveCluster(defect) }
+        #expect(await MemoryLogTests.failure(of: suite.cases, defect.rule) != nil, "\(defect) passes")
+    }
+}
