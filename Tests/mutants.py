@@ -70,14 +70,14 @@ MUTANTS = [
     ),
     (
         "what was lost has no row in the ledger",
-        STORE + "Write/StoreTransaction+Head.swift",
+        STORE + "Write/StoreTransaction+Damage.swift",
         "        try put(lost.encoded(), key: key, in: .lost)\n",
         "        _ = (lost, key)\n",
         "ContainedDamageTests",
     ),
     (
         "a region that lost entries is not marked",
-        STORE + "Write/StoreTransaction+Queue.swift",
+        STORE + "Write/StoreTransaction+Drain.swift",
         "row.needsResync = true\n",
         "",
         "ContainedDamageTests",
@@ -116,7 +116,7 @@ MUTANTS = [
         STORE + "Write/Transactor.swift",
         "if failure.isOutcomeUnknown { collector.poison(failure.error, core.options.logger) } else { reload() }",
         "reload()",
-        "FileFaultTests|VanishedTests|DiskFaultTests",
+        "FileFaultTests|VanishedTests|FileFaultTests",
     ),
     (
         "the name of a replica's new state is not synced before it counts",
@@ -218,9 +218,9 @@ MUTANTS = [
     ),
     (
         "a read of what was acknowledged asks nobody",
-        REPLICA + "Replica/Replica+Propose.swift",
-        "case .linearizable: index = try await log.barrier()",
-        "case .linearizable: index = machine.applied.index",
+        REPLICA + "Replica/Replica+Read.swift",
+        "case .linearizable: index = try await engine.barrier()",
+        "case .linearizable: index = stateMachine.applied.index",
         "NemesisTests",
     ),
     (

@@ -1,4 +1,4 @@
-internal import Holdfast
+package import Holdfast
 public import RegionFailover
 public import ReplayFormat
 public import ReplayStore

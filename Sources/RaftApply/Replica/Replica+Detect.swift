@@ -32,7 +32,7 @@ extension Replica {
             )
         }
         heard.withLock { $0[region] = elapsed }
-        self.machine.store.heartbeats.wake(region)
+        self.stateMachine.store.heartbeats.wake(region)
         switch status.state {
         case .healthy: return false
         case .recovering: return status.role != .demotedPrimary

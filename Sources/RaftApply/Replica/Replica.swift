@@ -209,92 +209,126 @@ struct Backoff: Sendable {
     }
 }
 
-/// The clock for proposals: the log's time, plus the time that has passed here since the last applied entry.
-///
-/// The wall clock can move it forward, but only as far as one command may move the log's time.
-final class LogClock: Sendable {
-    let source: any TimeSource
-    private let last: Lock<(time: Timestamp, elapsed: Int64)>
+// MARK: - Applying a log that the replica reads itself
 
-    init(_ source: any TimeSource, _ time: Timestamp) {
-        self.source = source
-        last = Lock((time, source.elapsedMilliseconds))
-    }
-
-    /// Records the log's time after entries were applied.
-    func applied(_ time: Timestamp) {
-        let elapsed = source.elapsedMilliseconds
-        last.withLock { $0 = (time, elapsed) }
-    }
-
-    /// The time for a proposal, and how long ago the last entry was applied.
-    var now: (time: Timestamp, elapsedMilliseconds: Int64) {
-        let (time, since) = last.withLock { $0 }
-        let elapsed = max(0, source.elapsedMilliseconds - since)
-        let passed = time.advanced(by: elapsed)
-        let wall = Timestamp(milliseconds: source.wallMilliseconds)
-        // The first command sets the log's time.
-        guard time.milliseconds != 0 else { return (wall, elapsed) }
-        // Use only half of the allowed step, as a margin for concurrent proposals of other members.
-        let most = passed.advanced(by: ReplicationLimits.clockStepMilliseconds / 2)
-        return (max(passed, min(wall, most)), elapsed)
-    }
-}
-
-/// Resumes the tasks that wait for an index, once it is applied.
-final class AppliedSignal: Sendable {
-    private struct State: Sendable {
-        var index: UInt64
-        var isEnded = false
-        var waiting: [(index: UInt64, number: UInt64, continuation: CheckedContinuation<Bool, Never>)] = []
-        var next: UInt64 = 0
-    }
-
-    private let state: Lock<State>
-
-    init(_ index: UInt64) { state = Lock(State(index: index)) }
-
-    func reach(_ index: UInt64) {
-        let ready = state.withLock { state -> [CheckedContinuation<Bool, Never>] in
-            state.index = max(state.index, index)
-            let ready = state.waiting.filter { $0.index <= state.index }
-            state.waiting.removeAll { $0.index <= state.index }
-            return ready.map(\.continuation)
-        }
-        for continuation in ready { continuation.resume(returning: true) }
-    }
-
-    func end() {
-        let waiting = state.withLock { state in
-            state.isEnded = true
-            defer { state.waiting = [] }
-            return state.waiting
-        }
-        for waiter in waiting { waiter.continuation.resume(returning: false) }
-    }
-
-    /// Returns true once `index` is applied; false when the replica has ended or the task is cancelled.
-    func wait(for index: UInt64) async -> Bool {
-        let number = state.withLock { state in
-            state.next += 1
-            return state.next
-        }
-        return await withTaskCancellationHandler {
-            await withCheckedContinuation { continuation in
-                let now = state.withLock { state -> Bool? in
-                    if state.index >= index { return true }
-                    if state.isEnded || Task.isCancelled { return false }
-                    state.waiting.append((index, number, continuation))
-                    return nil
+extension Replica {
+    /// Applies the log until the task is cancelled, or until an error stops the replica.
+    func follow(_ log: any ReplicatedLog, _ transport: (any SnapshotTransport)?) async -> HoldfastError? {
+        var wait = Backoff()
+        let outage = Seldom()
+        while !Task.isCancelled {
+            do throws(HoldfastError) {
+                try await checkIdentity(of: log)
+                if outage.end() { options.logger.notice("The log is reached again") }
+                if let transport { try await catchUpBySnapshot(log, transport) }
+                try await reading {
+                    try await self.checkLast(log)
+                    let compacted = try await withTaskExecutorPreference(self.options.executor) {
+                        try await self.applyEntries(log)
+                    }
+                    if let compacted { try await self.takeSnapshot(beyond: compacted, log, transport) }
                 }
-                if let now { continuation.resume(returning: now) }
+                wait = Backoff()
+            } catch {
+                guard error.code == .logUnavailable || error.code == .outcomeUnknown else {
+                    return stateMachine.stop(error)
+                }
+                if outage.turn() != nil {
+                    options.logger.warning("The log cannot be reached", metadata: ["holdfast.error": "\(error)"])
+                }
+                await wait.pause(clock.source)
             }
-        } onCancel: {
-            let waiter = state.withLock { state -> CheckedContinuation<Bool, Never>? in
-                guard let place = state.waiting.firstIndex(where: { $0.number == number }) else { return nil }
-                return state.waiting.remove(at: place).continuation
-            }
-            waiter?.resume(returning: false)
         }
+        return nil
+    }
+
+    /// Throws `logWentBack` if this is another log, or if the log ends before the last entry that this replica has
+    /// applied.
+    private func checkIdentity(of log: any ReplicatedLog) async throws(HoldfastError) {
+        // Read the applied index first: entries may be applied while the log answers.
+        let index = stateMachine.applied.index
+        let identity = try await log.identity()
+        guard identity.cluster == stateMachine.cluster else {
+            throw HoldfastError(
+                code: .logWentBack,
+                message:
+                    "The log is \(identity.cluster.hex), and this replica's is \(stateMachine.cluster.hex): the log was "
+                    + "recreated. Nothing was applied. Point the replica to its log, or begin with a new directory."
+            )
+        }
+        guard identity.lastIndex >= index else {
+            throw HoldfastError(
+                code: .logWentBack,
+                message:
+                    "The log ends at index \(identity.lastIndex), and this replica has applied \(index): the engine "
+                    + "was restored from an older state, and has forgotten commands that were acknowledged. Nothing "
+                    + "was changed. Keep this replica's directory: it has commands that the log has lost."
+            )
+        }
+        // The last index may belong to no command, and then it is never applied. The barrier is the index of a command.
+        let present = try await log.barrier()
+        end.withLock { $0 = present }
+    }
+
+    /// Throws `logWentBack` if the log has no entry, or another one, at the last index that this replica has applied.
+    ///
+    /// Such a log was restored from an older state, and has grown since. If the log has deleted the entry, this cannot
+    /// be checked.
+    private func checkLast(_ log: any ReplicatedLog) async throws {
+        let index = stateMachine.applied.index
+        guard index > 0 else { return }
+        for try await delivery in log.entries(after: index - 1) {
+            guard case .entries(let entries) = delivery else { return }
+            guard let entry = entries.first(where: { $0.index >= index }) else { continue }
+            guard entry.index == index else {
+                throw HoldfastError(
+                    code: .logWentBack,
+                    message:
+                        "This replica has applied a command at index \(index), and the log has none there: the engine "
+                        + "was restored from an older state, and has gone on since. Nothing was changed. Keep this "
+                        + "replica's directory: it has commands that the log has lost."
+                )
+            }
+            // `apply` throws if this is not the command that was applied.
+            _ = try await stateMachine.apply([entry])
+            return
+        }
+    }
+
+    /// Applies entries until the log ends, or until it has deleted the next ones.
+    ///
+    /// - Returns: The index up to which entries are missing; a snapshot has them.
+    private func applyEntries(_ log: any ReplicatedLog) async throws -> UInt64? {
+        for try await delivery in log.entries(after: stateMachine.applied.index) {
+            if let failure = stateMachine.failure { throw failure }
+            switch delivery {
+            case .entries(let entries):
+                try await take(entries)
+                growth.withLock { $0.add(entries) }
+            case .compacted(let index): return index
+            }
+        }
+        return nil
+    }
+
+    /// Runs `body`, which reads entries, and converts its errors; returns if the task was cancelled.
+    private func reading(_ body: () async throws -> Void) async throws(HoldfastError) {
+        do {
+            try await body()
+        } catch let error as HoldfastError {
+            throw error
+        } catch is CancellationError {
+            return
+        } catch {
+            throw HoldfastError(code: .logUnavailable, message: "The log's entries have ended: \(error).")
+        }
+    }
+
+    /// Applies entries, and delivers the outcomes of this process's proposals.
+    func take(_ entries: [LogEntry]) async throws(HoldfastError) {
+        let results = try await stateMachine.apply(entries)
+        clock.applied(stateMachine.time)
+        for result in results { proposals.resolve(result) }
+        applied.reach(stateMachine.applied.index)
     }
 }

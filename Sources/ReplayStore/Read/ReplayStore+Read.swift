@@ -1,7 +1,11 @@
+private import Bytes
 internal import Dispatch
 private import Glibc
 internal import LMDB
 internal import Platform
+package import RegionFailover
+internal import ReplayFormat
+package import Zstd
 
 extension ReplayStore {
     /// Reads the store as of the last commit, on a thread of its own.
@@ -71,5 +75,272 @@ extension ReplayStore {
         try await read { (view) throws(HoldfastError) in
             try view.regionRows().map { QueueStatistics($0.0, $0.1) }
         }
+    }
+}
+
+extension StoreView {
+    /// The entries from the cursor on, up to the limits, but at least one unless the queue is empty.
+    ///
+    /// `loaded`: The blocks that the read may use; nil for all.
+    package func head(
+        of region: RegionID,
+        entriesMax: Int,
+        bytesMax: Int,
+        _ codec: FrameCodec,
+        loaded: LoadedBlocks? = nil
+    ) throws(HoldfastError) -> ReplayStore.Head {
+        guard let row = try regionRow(region) else { throw .unknownRegion(region) }
+        var reader = HeadReader(
+            row,
+            storeID,
+            codec,
+            entriesMax: entriesMax,
+            bytesMax: bytesMax,
+            blocksStay: keepsValues
+        )
+        let inTail = firstInTail(row.number)
+        var isLoaded = true
+        try forEachBlock(of: row.number) { (block) throws(HoldfastError) in
+            isLoaded = loaded?.has(block, inTail: inTail) ?? true
+            return isLoaded && reader.take(block)
+        }
+        return reader.finish(isLoaded: isLoaded)
+    }
+}
+
+/// Reads entries from the head of a queue on, block by block.
+///
+/// A long read collects blocks, and several threads decode them.
+private struct HeadReader {
+    /// A block that waits to be decoded.
+    private struct Waiting: Sendable {
+        var key: [UInt8]
+        var bytes: SharedBytes
+    }
+
+    private struct Decoded: Sendable {
+        var header: BlockHeader
+        var entries: FrameEntries
+    }
+
+    private let store: StoreID
+    private let codec: FrameCodec
+    private let entriesMax: Int
+    private let bytesMax: Int
+    /// The position after the queue's last entry.
+    private let end: UInt64
+    private var head: ReplayStore.Head
+    /// The position after the last entry that was read.
+    private var next: UInt64
+    /// Whether the limits allow no more entries.
+    private var isFull = false
+    /// Whether blocks stay in memory until the end of the read, so that they can wait for others.
+    private let blocksStay: Bool
+    /// The raw bytes of all blocks but the first, according to their headers.
+    private var bytes = 0
+    private var waiting: [Waiting] = []
+    /// How long the waiting blocks take to decode, in raw bytes of compressed blocks.
+    private var waitingWork = 0
+
+    init(
+        _ row: RegionRow,
+        _ store: StoreID,
+        _ codec: FrameCodec,
+        entriesMax: Int,
+        bytesMax: Int,
+        blocksStay: Bool
+    ) {
+        (self.store, self.codec) = (store, codec)
+        (self.entriesMax, self.bytesMax, self.blocksStay) = (entriesMax, bytesMax, blocksStay)
+        head = ReplayStore.Head(queue: row.number, gone: row.gone)
+        (next, end) = (row.headPosition, row.nextPosition)
+    }
+
+    /// The most blocks that are decoded together, so that few are decoded in vain behind a damaged one.
+    private static let togetherMax = 256
+    /// The least work for which it pays to wake other threads.
+    private static let parallelWorkMin = 128 << 10
+    /// How many uncompressed bytes take as long as a compressed one.
+    private static let plainBytesFactor = 8
+
+    /// Takes the next block of the queue; false if the read needs no more.
+    mutating func take(_ block: borrowing StoredBlock) -> Bool {
+        isFull = head.entries.count >= entriesMax
+        if isFull { return false }
+        // A short read needs only the first block, which therefore does not wait for others.
+        guard blocksStay, !head.entries.isEmpty else {
+            return add(Self.decode(block.key, block.bytes, store, head.queue, codec))
+        }
+        let rawBytes = Int(BlockHeader.claimedRawBytes(block.bytes))
+        bytes += rawBytes
+        if waiting.count == Self.togetherMax || bytes > bytesMax || hasEnough(before: block.key) {
+            guard addWaiting() else { return false }
+        }
+        waiting.append(Waiting(key: block.key, bytes: SharedBytes(unretained: block.bytes)))
+        // An uncompressed block is longer than its writes.
+        waitingWork += block.bytes.count < rawBytes ? rawBytes : rawBytes / Self.plainBytesFactor
+        return true
+    }
+
+    /// Whether the waiting blocks, which end before `key`, have all entries that are still wanted.
+    private func hasEnough(before key: [UInt8]) -> Bool {
+        guard let position = try? Key.number(from: key.span), position > next else { return false }
+        return position - next >= UInt64(entriesMax - head.entries.count)
+    }
+
+    /// The entries that were read.
+    ///
+    /// `isLoaded`: Whether all blocks that were needed could be used. If not, another read follows, and the waiting
+    /// blocks are not decoded for this one.
+    consuming func finish(isLoaded: Bool) -> ReplayStore.Head {
+        head.isLoaded = isLoaded
+        guard isLoaded else { return head }
+        _ = addWaiting()
+        // The end of the queue must be where the region's row says.
+        if !isFull, next != end { head.isDamaged = true }
+        return head
+    }
+
+    /// Decodes the waiting blocks, and adds their entries; false if the read needs no more.
+    private mutating func addWaiting() -> Bool {
+        guard !waiting.isEmpty else { return true }
+        let (blocks, store, queue, codec) = (waiting, store, head.queue, codec)
+        let decode = { @Sendable (index: Int) in
+            blocks[index].bytes.withSpan { Self.decode(blocks[index].key, $0, store, queue, codec) }
+        }
+        let isLong = waitingWork >= Self.parallelWorkMin
+        let decoded = isLong ? Parallel.map(blocks.count, decode) : blocks.indices.map(decode)
+        waiting.removeAll(keepingCapacity: true)
+        waitingWork = 0
+        for block in decoded {
+            isFull = head.entries.count >= entriesMax
+            guard !isFull, add(block) else { return false }
+        }
+        return true
+    }
+
+    /// Adds the entries of a block, which is nil if it is damaged; false if the read needs no more.
+    private mutating func add(_ block: Decoded?) -> Bool {
+        guard let block, block.header.firstPosition <= next, block.header.lastPosition < end else {
+            head.isDamaged = true
+            return false
+        }
+        let isWhole = head.entries.append(
+            block.entries,
+            of: block.header,
+            from: next,
+            entriesMax: entriesMax,
+            bytesMax: bytesMax
+        )
+        next = max(next, head.entries.lastPosition + 1)
+        isFull = !isWhole
+        return isWhole
+    }
+
+    private static func decode(
+        _ key: [UInt8],
+        _ bytes: Span<UInt8>,
+        _ store: StoreID,
+        _ queue: UInt32,
+        _ codec: FrameCodec
+    ) -> Decoded? {
+        let block = StoredBlock(key: key, bytes: bytes, store: store, queue: queue)
+        guard let header = try? block.header(), let content = try? header.content(of: bytes, codec),
+            let entries = try? FrameEntries(reading: content, of: header)
+        else { return nil }
+        return Decoded(header: header, entries: entries)
+    }
+}
+
+/// The blocks of a queue that a read has just loaded from the data file, beyond its own entries.
+///
+/// Waking another thread for a short read, and then the caller again, takes about as long as the read. But a read from a
+/// slow disk would hold up a thread that all tasks share. So a task reads on its own thread only blocks that are in memory:
+/// the loaded ones, and those that were written after the last checkpoint.
+package struct LoadedBlocks: Sendable {
+    /// The first position of the last loaded block.
+    private let last: UInt64
+    /// When the system may have dropped the blocks from its memory.
+    private let expiry: UInt64
+    /// A sum of loaded bytes, so that the compiler keeps the reads.
+    private let sum: UInt8
+
+    /// The bytes that a read loads beyond its own entries.
+    private static let bytesMax = 1 << 20
+    /// How long the system surely keeps pages that were used.
+    private static let validNanoseconds: UInt64 = 1_000_000_000
+
+    /// Loads the blocks of a queue behind `position`.
+    ///
+    /// `isFirst`: Whether this is the region's first read. It loads nothing, because it may be the only one.
+    init(_ view: borrowing StoreView, _ queue: UInt32, behind position: UInt64, isFirst: Bool) {
+        expiry = System.monotonicNanoseconds + Self.validNanoseconds
+        guard !isFirst else {
+            (last, sum) = (position, 0)
+            return
+        }
+        let inTail = view.firstInTail(queue)
+        var (last, bytes, sum) = (position, 0, UInt8(0))
+        // Ignore damage: the read that needs the block reports it.
+        try? view.forEachBlock(of: queue, from: position + 1) { (block) throws(HoldfastError) in
+            // The page that leads to the next block is loaded by now, but not the block itself.
+            guard bytes < Self.bytesMax, let first = try? block.position(), first < inTail else { return false }
+            for index in stride(from: 0, to: block.bytes.count, by: System.pageSize) { sum &+= block.bytes[index] }
+            if !block.bytes.isEmpty { sum &+= block.bytes[block.bytes.count - 1] }
+            bytes += block.bytes.count
+            last = first
+            return true
+        }
+        (self.last, self.sum) = (last, sum)
+    }
+
+    var isValid: Bool { System.monotonicNanoseconds < expiry }
+
+    /// Whether a block is in memory.
+    ///
+    /// `inTail`: The first position whose block is not in the data file yet.
+    func has(_ block: borrowing StoredBlock, inTail: UInt64) -> Bool {
+        guard let first = try? block.position() else { return false }
+        return first <= last || first >= inTail
+    }
+}
+
+extension StoreView {
+    /// The position from which on the queue's blocks are not in the data file yet.
+    func firstInTail(_ queue: UInt32) -> UInt64 {
+        let first = tail.tables[.queue(queue)]?.added.first
+        return first.flatMap { try? Key.number(from: $0.key.span) } ?? .max
+    }
+}
+
+extension ReplayStore {
+    /// The most entries of a read that its caller's thread can do.
+    private static let shortEntriesMax = 1024
+
+    /// The entries at the head of a queue, up to the next damaged block.
+    func readOnce(_ region: RegionID, entriesMax: Int, bytesMax: Int) async throws(HoldfastError) -> Head {
+        let codec = codec
+        guard entriesMax <= Self.shortEntriesMax else {
+            return try await read { (view) throws(HoldfastError) in
+                try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec)
+            }
+        }
+        if let head = try readLoaded(region, entriesMax: entriesMax, bytesMax: bytesMax) { return head }
+        let isFirst = loaded.withLock { $0[region] == nil }
+        let (head, loaded) = try await read { (view) throws(HoldfastError) in
+            let head = try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec)
+            return (head, LoadedBlocks(view, head.queue, behind: head.entries.lastPosition, isFirst: isFirst))
+        }
+        self.loaded.withLock { $0[region] = loaded }
+        return head
+    }
+
+    /// The same entries, if all of them are in memory, read on this thread; otherwise nil.
+    package func readLoaded(_ region: RegionID, entriesMax: Int, bytesMax: Int) throws(HoldfastError) -> Head? {
+        guard let loaded = loaded.withLock({ $0[region] }), loaded.isValid else { return nil }
+        let head = try readHere { (view) throws(HoldfastError) in
+            try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec, loaded: loaded)
+        }
+        return head.isLoaded ? head : nil
     }
 }

@@ -1,7 +1,7 @@
 private import Bytes
 private import LMDB
 private import Platform
-internal import RegionFailover
+package import RegionFailover
 import ReplayFormat
 
 /// How far to move the head of a queue.
@@ -21,7 +21,83 @@ enum HeadMove: Sendable {
 /// The counter for the entries that leave the head of a queue.
 enum Departure: Sendable { case acknowledged, drained, dropped, dead }
 
+/// The batch that an acknowledgement is about.
+package struct SentBatch: Sendable, Hashable {
+    package var queue: UInt32
+    package var entries: UInt32
+    /// The number of entries that had left the queue undelivered by the time when the batch was read.
+    package var goneBefore: UInt64
+
+    package init(queue: UInt32, entries: UInt32, goneBefore: UInt64) {
+        self.queue = queue
+        self.entries = entries
+        self.goneBefore = goneBefore
+    }
+}
+
 extension StoreTransaction {
+    /// Removes all entries up to `position`, which the region has received.
+    package mutating func acknowledge(
+        _ region: RegionID,
+        through position: UInt64,
+        of batch: SentBatch? = nil,
+        now: Timestamp
+    ) throws(HoldfastError) -> AcknowledgeReceipt {
+        if let batch { try checkQueue(batch.queue, of: region) }
+        let queue = try queue(region)
+        try storeSingles(queue)
+        let before = queue.row
+        guard position < before.nextPosition else {
+            var error = HoldfastError(
+                code: .positionOutOfRange,
+                message:
+                    "Nothing has been queued for region '\(region)' at position \(position) yet: the last position "
+                    + "is \(before.nextPosition - 1). Nothing was acknowledged.",
+                region: region
+            )
+            error.count = before.nextPosition - 1
+            throw error
+        }
+        var events: [FailoverEvent] = []
+        if position >= before.headPosition {
+            events += try moveHead(of: queue, .to(position + 1), as: .acknowledged, now: now)
+        }
+        let acknowledged = queue.row.counters.acknowledged &- before.counters.acknowledged
+        if acknowledged > 0 {
+            queue.row.acknowledgedSinceEmpty &+= acknowledged
+            change(queue)
+            events += try noteEmpty(queue, now: now)
+            queue.tally.acknowledged += acknowledged
+            FaultPoint.reach(.acknowledge)
+        }
+        return AcknowledgeReceipt(
+            region: region,
+            acknowledged: acknowledged,
+            goneBefore: batch.map { min(UInt64($0.entries), before.gone &- $0.goneBefore) } ?? 0,
+            remaining: queue.row.entries,
+            events: events
+        )
+    }
+
+    /// Records that the region has received everything, if its queue has just become empty.
+    mutating func noteEmpty(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
+        guard queue.row.entries == 0, queue.row.acknowledgedSinceEmpty > 0 else { return [] }
+        let kind = FailoverEvent.Kind.replayed(entries: queue.row.acknowledgedSinceEmpty)
+        queue.row.acknowledgedSinceEmpty = 0
+        change(queue)
+        return try record(kind, of: queue.region, now: now)
+    }
+
+    mutating func record(
+        _ kind: FailoverEvent.Kind,
+        of region: RegionID,
+        now: Timestamp
+    ) throws(HoldfastError) -> [FailoverEvent] {
+        let event = FailoverEvent(kind: kind, at: now, region: region)
+        try record([event])
+        return [event]
+    }
+
     /// Moves the head of a queue, and counts the entries that leave.
     ///
     /// A block is removed when its last entry has left. Inside a block only the cursor moves.
@@ -163,11 +239,11 @@ extension StoreTransaction {
     }
 }
 
-// MARK: - Damage at the head
+// MARK: - The first block
 
 extension StoreTransaction {
     /// A block as it is stored, with the position that its key names.
-    private struct Found {
+    struct Found {
         var position: UInt64
         var bytes: [UInt8]
     }
@@ -237,56 +313,8 @@ extension StoreTransaction {
         return (nil, events)
     }
 
-    /// Throws if a replica's queue needs a repair.
-    ///
-    /// The log does not have this change, so the replica would differ from the others.
-    private func checkNoRepair(
-        _ block: VerifiedBlock?,
-        at position: UInt64?,
-        _ queue: QueueState
-    ) throws(HoldfastError) {
-        let head = queue.row.headPosition
-        if let header = block?.header, header.firstPosition == position, header.firstPosition <= head,
-            header.lastPosition >= head
-        {
-            return
-        }
-        let error = HoldfastError(
-            code: .needsSnapshot,
-            message:
-                "The queue of region '\(queue.region)' is damaged at position \(head). A replica does not skip damaged "
-                + "entries: it has stopped, and takes a snapshot of another member.",
-            region: queue.region
-        )
-        core.failure = core.failure ?? error
-        throw error
-    }
-
-    /// Moves the head over missing positions.
-    ///
-    /// They are added to the table `lost`, unless it already has them, as in a recovered queue.
-    private mutating func passOver(
-        _ queue: QueueState,
-        before end: UInt64,
-        now: Timestamp
-    ) throws(HoldfastError) -> [FailoverEvent] {
-        let positions = queue.row.headPosition...(end - 1)
-        let prefix = Key.lostPrefix(queue.region, queue: queue.row.number)
-        var isNoted = false
-        try scan(.lost, from: prefix + Key.number(positions.lowerBound)) { (key, value) throws(HoldfastError) in
-            guard key.starts(with: prefix) else { return false }
-            let (place, lost) = try format("A row of 'lost'") { () throws(FormatError) in try LostRow.read(key, value) }
-            isNoted = place.first...place.last == positions && (lost.reason == .damaged || lost.reason == .missing)
-            return false
-        }
-        guard isNoted else { return try quarantine(queue, positions, .missing, now: now) }
-        queue.row.headPosition = end
-        change(queue)
-        return []
-    }
-
     /// The first block of a queue as it is stored, and the position of the second one.
-    private func firstBlocks(of queue: QueueState) throws(HoldfastError) -> (first: Found?, second: UInt64?) {
+    func firstBlocks(of queue: QueueState) throws(HoldfastError) -> (first: Found?, second: UInt64?) {
         var first: Found?
         var second: UInt64?
         try forEachBlock(of: queue.row.number) { (block) throws(HoldfastError) in
@@ -300,72 +328,20 @@ extension StoreTransaction {
         }
         return (first, second)
     }
+}
 
-    /// Moves the head over damaged or missing positions, and adds them to the table `lost`.
-    private mutating func quarantine(
-        _ queue: QueueState,
-        _ positions: ClosedRange<UInt64>,
-        _ reason: LostRow.Reason,
-        _ block: [UInt8] = [],
-        now: Timestamp
-    ) throws(HoldfastError) -> [FailoverEvent] {
-        let (first, last) = (positions.lowerBound, positions.upperBound)
-        let count = min(last - first + 1, queue.row.entries)
-        queue.row.headPosition = last + 1
-        queue.row.attempts = 0
-        queue.row.entries -= count
-        queue.row.counters.lost &+= count
-        change(queue)
-        let rawBytes = try recount(queue, without: BlockHeader.claimedRawBytes(block.span))
-        // The digest with which the chain continues: the one before the next block, or after the last entry.
-        let next = try firstBlocks(of: queue).first
-        let following = next.flatMap { next in
-            try? VerifiedBlock(next.bytes, store: storeID, queue: queue.row.number, firstPosition: next.position)
+extension RegionRow.Counters {
+    mutating func add(_ count: UInt64, _ departure: Departure) {
+        switch departure {
+        case .acknowledged: acknowledged &+= count
+        case .drained: drained &+= count
+        case .dropped: dropped &+= count
+        case .dead: dead &+= count
         }
-        let lost = LostRow(
-            reason: reason,
-            at: now,
-            entries: count,
-            rawBytes: rawBytes,
-            anchor: following?.header.chainBefore ?? (next == nil ? queue.row.chain : .zero),
-            block: block
-        )
-        let key = Key.lost(queue.region, queue: queue.row.number, first: first, last: last)
-        try put(lost.encoded(), key: key, in: .lost)
-        queue.tally.lost.append(StoreMetrics.Tally.Lost(first: first, last: last, entries: count, reason: reason))
-        FaultPoint.reach(.quarantine)
-        return try markResync(queue, now: now)
     }
+}
 
-    /// Counts the bytes of a queue again after damage, because the sizes in a damaged block are not reliable.
-    ///
-    /// If other blocks are damaged too, some of the missing bytes are theirs. The removed block then counts with the
-    /// size that it stated, `claim`, but never with more than all missing bytes.
-    ///
-    /// Returns the raw bytes that were removed.
-    private mutating func recount(_ queue: QueueState, without claim: UInt64) throws(HoldfastError) -> UInt64 {
-        var (rawBytes, storedBytes): (UInt64, UInt64) = (0, 0)
-        var isWhole = true
-        let (head, codec) = (queue.row.headPosition, core.codec)
-        try forEachBlock(of: queue.row.number) { (block) throws(HoldfastError) in
-            storedBytes += block.storedBytes
-            let position = try block.position()
-            guard let verified = try? block.verified() else {
-                isWhole = false
-                return true
-            }
-            if position >= head {
-                rawBytes += UInt64(verified.header.rawBytes)
-            } else if let entries = try? verified.entries(codec) {
-                rawBytes += entries.reduce(0) { $1.position >= head ? $0 + UInt64($1.write.rawBytes) : $0 }
-            }
-            return true
-        }
-        let missing = queue.row.rawBytes - min(queue.row.rawBytes, rawBytes)
-        let gone = isWhole ? missing : min(claim, missing)
-        queue.row.rawBytes = rawBytes + (isWhole ? 0 : missing - gone)
-        queue.row.storedBytes = storedBytes
-        change(queue)
-        return gone
-    }
+extension RegionRow {
+    /// Entries that were never delivered: dropped, or damaged.
+    package var gone: UInt64 { counters.dropped &+ counters.lost }
 }

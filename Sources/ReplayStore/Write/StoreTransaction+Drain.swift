@@ -3,87 +3,9 @@ private import Platform
 package import RegionFailover
 import ReplayFormat
 
-// How entries leave a queue.
-
-/// The batch that an acknowledgement is about.
-package struct SentBatch: Sendable, Hashable {
-    package var queue: UInt32
-    package var entries: UInt32
-    /// The number of entries that had left the queue undelivered by the time when the batch was read.
-    package var goneBefore: UInt64
-
-    package init(queue: UInt32, entries: UInt32, goneBefore: UInt64) {
-        self.queue = queue
-        self.entries = entries
-        self.goneBefore = goneBefore
-    }
-}
+// How entries leave a queue without an acknowledgement: drained or dropped.
 
 extension StoreTransaction {
-    /// Removes all entries up to `position`, which the region has received.
-    package mutating func acknowledge(
-        _ region: RegionID,
-        through position: UInt64,
-        of batch: SentBatch? = nil,
-        now: Timestamp
-    ) throws(HoldfastError) -> AcknowledgeReceipt {
-        if let batch { try checkQueue(batch.queue, of: region) }
-        let queue = try queue(region)
-        try storeSingles(queue)
-        let before = queue.row
-        guard position < before.nextPosition else {
-            var error = HoldfastError(
-                code: .positionOutOfRange,
-                message:
-                    "Nothing has been queued for region '\(region)' at position \(position) yet: the last position "
-                    + "is \(before.nextPosition - 1). Nothing was acknowledged.",
-                region: region
-            )
-            error.count = before.nextPosition - 1
-            throw error
-        }
-        var events: [FailoverEvent] = []
-        if position >= before.headPosition {
-            events += try moveHead(of: queue, .to(position + 1), as: .acknowledged, now: now)
-        }
-        let acknowledged = queue.row.counters.acknowledged &- before.counters.acknowledged
-        if acknowledged > 0 {
-            queue.row.acknowledgedSinceEmpty &+= acknowledged
-            change(queue)
-            events += try noteEmpty(queue, now: now)
-            queue.tally.acknowledged += acknowledged
-            FaultPoint.reach(.acknowledge)
-        }
-        return AcknowledgeReceipt(
-            region: region,
-            acknowledged: acknowledged,
-            goneBefore: batch.map { min(UInt64($0.entries), before.gone &- $0.goneBefore) } ?? 0,
-            remaining: queue.row.entries,
-            events: events
-        )
-    }
-
-    /// Records that the region has received everything, if its queue has just become empty.
-    mutating func noteEmpty(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
-        guard queue.row.entries == 0, queue.row.acknowledgedSinceEmpty > 0 else { return [] }
-        let kind = FailoverEvent.Kind.replayed(entries: queue.row.acknowledgedSinceEmpty)
-        queue.row.acknowledgedSinceEmpty = 0
-        change(queue)
-        return try record(kind, of: queue.region, now: now)
-    }
-
-    private mutating func record(
-        _ kind: FailoverEvent.Kind,
-        of region: RegionID,
-        now: Timestamp
-    ) throws(HoldfastError) -> [FailoverEvent] {
-        let event = FailoverEvent(kind: kind, at: now, region: region)
-        try record([event])
-        return [event]
-    }
-
-    // MARK: Draining
-
     /// Removes at most `max` entries from the head, and returns them.
     ///
     /// `bytesMax`: The most raw bytes, unless the first entry alone has more.
@@ -229,20 +151,4 @@ extension StoreTransaction {
         change(queue)
         return try record(.resyncNeeded, of: queue.region, now: now)
     }
-}
-
-extension RegionRow.Counters {
-    mutating func add(_ count: UInt64, _ departure: Departure) {
-        switch departure {
-        case .acknowledged: acknowledged &+= count
-        case .drained: drained &+= count
-        case .dropped: dropped &+= count
-        case .dead: dead &+= count
-        }
-    }
-}
-
-extension RegionRow {
-    /// Entries that were never delivered: dropped, or damaged.
-    package var gone: UInt64 { counters.dropped &+ counters.lost }
 }

@@ -1,0 +1,124 @@
+private import Bytes
+private import Platform
+internal import RegionFailover
+internal import ReplayFormat
+
+// How the head of a queue passes damaged and missing blocks.
+
+extension StoreTransaction {
+    /// Throws if a replica's queue needs a repair.
+    ///
+    /// The log does not have this change, so the replica would differ from the others.
+    func checkNoRepair(
+        _ block: VerifiedBlock?,
+        at position: UInt64?,
+        _ queue: QueueState
+    ) throws(HoldfastError) {
+        let head = queue.row.headPosition
+        if let header = block?.header, header.firstPosition == position, header.firstPosition <= head,
+            header.lastPosition >= head
+        {
+            return
+        }
+        let error = HoldfastError(
+            code: .needsSnapshot,
+            message:
+                "The queue of region '\(queue.region)' is damaged at position \(head). A replica does not skip damaged "
+                + "entries: it has stopped, and takes a snapshot of another member.",
+            region: queue.region
+        )
+        core.failure = core.failure ?? error
+        throw error
+    }
+
+    /// Moves the head over missing positions.
+    ///
+    /// They are added to the table `lost`, unless it already has them, as in a recovered queue.
+    mutating func passOver(
+        _ queue: QueueState,
+        before end: UInt64,
+        now: Timestamp
+    ) throws(HoldfastError) -> [FailoverEvent] {
+        let positions = queue.row.headPosition...(end - 1)
+        let prefix = Key.lostPrefix(queue.region, queue: queue.row.number)
+        var isNoted = false
+        try scan(.lost, from: prefix + Key.number(positions.lowerBound)) { (key, value) throws(HoldfastError) in
+            guard key.starts(with: prefix) else { return false }
+            let (place, lost) = try format("A row of 'lost'") { () throws(FormatError) in try LostRow.read(key, value) }
+            isNoted = place.first...place.last == positions && (lost.reason == .damaged || lost.reason == .missing)
+            return false
+        }
+        guard isNoted else { return try quarantine(queue, positions, .missing, now: now) }
+        queue.row.headPosition = end
+        change(queue)
+        return []
+    }
+
+    /// Moves the head over damaged or missing positions, and adds them to the table `lost`.
+    mutating func quarantine(
+        _ queue: QueueState,
+        _ positions: ClosedRange<UInt64>,
+        _ reason: LostRow.Reason,
+        _ block: [UInt8] = [],
+        now: Timestamp
+    ) throws(HoldfastError) -> [FailoverEvent] {
+        let (first, last) = (positions.lowerBound, positions.upperBound)
+        let count = min(last - first + 1, queue.row.entries)
+        queue.row.headPosition = last + 1
+        queue.row.attempts = 0
+        queue.row.entries -= count
+        queue.row.counters.lost &+= count
+        change(queue)
+        let rawBytes = try recount(queue, without: BlockHeader.claimedRawBytes(block.span))
+        // The digest with which the chain continues: the one before the next block, or after the last entry.
+        let next = try firstBlocks(of: queue).first
+        let following = next.flatMap { next in
+            try? VerifiedBlock(next.bytes, store: storeID, queue: queue.row.number, firstPosition: next.position)
+        }
+        let lost = LostRow(
+            reason: reason,
+            at: now,
+            entries: count,
+            rawBytes: rawBytes,
+            anchor: following?.header.chainBefore ?? (next == nil ? queue.row.chain : .zero),
+            block: block
+        )
+        let key = Key.lost(queue.region, queue: queue.row.number, first: first, last: last)
+        try put(lost.encoded(), key: key, in: .lost)
+        queue.tally.lost.append(StoreMetrics.Tally.Lost(first: first, last: last, entries: count, reason: reason))
+        FaultPoint.reach(.quarantine)
+        return try markResync(queue, now: now)
+    }
+
+    /// Counts the bytes of a queue again after damage, because the sizes in a damaged block are not reliable.
+    ///
+    /// If other blocks are damaged too, some of the missing bytes are theirs. The removed block then counts with the
+    /// size that it stated, `claim`, but never with more than all missing bytes.
+    ///
+    /// Returns the raw bytes that were removed.
+    mutating func recount(_ queue: QueueState, without claim: UInt64) throws(HoldfastError) -> UInt64 {
+        var (rawBytes, storedBytes): (UInt64, UInt64) = (0, 0)
+        var isWhole = true
+        let (head, codec) = (queue.row.headPosition, core.codec)
+        try forEachBlock(of: queue.row.number) { (block) throws(HoldfastError) in
+            storedBytes += block.storedBytes
+            let position = try block.position()
+            guard let verified = try? block.verified() else {
+                isWhole = false
+                return true
+            }
+            if position >= head {
+                rawBytes += UInt64(verified.header.rawBytes)
+            } else if let entries = try? verified.entries(codec) {
+                rawBytes += entries.reduce(0) { $1.position >= head ? $0 + UInt64($1.write.rawBytes) : $0 }
+            }
+            return true
+        }
+        let missing = queue.row.rawBytes - min(queue.row.rawBytes, rawBytes)
+        let gone = isWhole ? missing : min(claim, missing)
+        queue.row.rawBytes = rawBytes + (isWhole ? 0 : missing - gone)
+        queue.row.storedBytes = storedBytes
+        change(queue)
+        return gone
+    }
+}
