@@ -34,10 +34,13 @@ import Testing
         let controller = try await RegionFailoverController.open(at: deployment.path, options: Deployment.options)
         let store = controller.store
         var (here, elsewhere, bytes) = (0, 0, 0)
+        // The time stands still, because a busy machine can delay a task until its blocks no longer count as loaded.
+        let now = System.monotonicNanoseconds
         while true {
             let before = try Self.bytesRead()
-            let known = try store.readLoaded(region, entriesMax: 100, bytesMax: .max)
+            let known = try store.readLoaded(region, entriesMax: 100, bytesMax: .max, at: now)
             bytes += try Self.bytesRead() - before
+            #expect(try store.readLoaded(region, entriesMax: 100, bytesMax: .max, at: .max) == nil)
             if known == nil { elsewhere += 1 } else { here += 1 }
             var head = ReplayStore.Head(queue: 0, gone: 0)
             if let known {

@@ -294,7 +294,7 @@ package struct LoadedBlocks: Sendable {
         (self.last, self.sum) = (last, sum)
     }
 
-    var isValid: Bool { System.monotonicNanoseconds < expiry }
+    func isValid(at nanoseconds: UInt64) -> Bool { nanoseconds < expiry }
 
     /// Whether a block is in memory.
     ///
@@ -336,8 +336,13 @@ extension ReplayStore {
     }
 
     /// The same entries, if all of them are in memory, read on this thread; otherwise nil.
-    package func readLoaded(_ region: RegionID, entriesMax: Int, bytesMax: Int) throws(HoldfastError) -> Head? {
-        guard let loaded = loaded.withLock({ $0[region] }), loaded.isValid else { return nil }
+    func readLoaded(
+        _ region: RegionID,
+        entriesMax: Int,
+        bytesMax: Int,
+        at nanoseconds: UInt64 = System.monotonicNanoseconds
+    ) throws(HoldfastError) -> Head? {
+        guard let loaded = loaded.withLock({ $0[region] }), loaded.isValid(at: nanoseconds) else { return nil }
         let head = try readHere { (view) throws(HoldfastError) in
             try view.head(of: region, entriesMax: entriesMax, bytesMax: bytesMax, codec, loaded: loaded)
         }
