@@ -99,7 +99,7 @@ final class HTTPClient: NSObject, URLSessionDataDelegate, Sendable {
         }
     }
 
-    /// Stops reading an answer that is too long or takes too long, because its status is already known.
+    /// Stops reading an answer whose status is known: a redirect, or one that is too long or takes too long.
     private func cutOff(_ task: URLSessionTask) {
         if change(task, { $0.isCutOff = true }) != nil { task.cancel() }
     }
@@ -118,8 +118,9 @@ final class HTTPClient: NSObject, URLSessionDataDelegate, Sendable {
         newRequest request: URLRequest,
         completionHandler: @escaping @Sendable (URLRequest?) -> Void
     ) {
+        // Never call the handler: Foundation traps if the task is cancelled at the same moment.
         change(task) { $0.response = response }
-        completionHandler(nil)
+        cutOff(task)
     }
 
     func urlSession(

@@ -56,6 +56,21 @@ import Testing
         await controller.close()
     }
 
+    @Test("a request can be cancelled at any moment, also while its answer arrives", arguments: [200, 308, 401])
+    func cancelled(status: Int) async throws {
+        let sink = HTTPSink(url: try #require(URL(string: "\(region.address)/\(status)")))
+        for _ in 0..<60 {
+            // The first answer cancels the other requests, which are almost as far.
+            try await withThrowingTaskGroup { group in
+                for _ in 0..<4 { group.addTask { try await sink.probe() } }
+                try await group.next()
+                group.cancelAll()
+            }
+        }
+        #expect(try region.probes().count >= 60)
+        await controller.close()
+    }
+
     @Test("a region that was away gets its first write when it answers a probe, without heartbeats")
     func returns() async throws {
         // Only a probe can end the wait after a failure.
