@@ -5,6 +5,7 @@ rounds.py NODE DIR [--rounds N] [--writes N] [--seed N] [--port N]
 """
 import argparse
 import collections
+import math
 import os
 import pathlib
 import random
@@ -153,7 +154,7 @@ class Cluster:
         time.sleep(chance.uniform(0.2, 2.5))
 
     def round(self, number: int) -> None:
-        share = options.writes // options.rounds // 3
+        share = math.ceil(options.writes / options.rounds / 3)
         ranges = []
         for member in self.members:
             ranges.append((self.numbers + 1, self.numbers + share))
