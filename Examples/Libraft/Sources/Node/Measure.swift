@@ -64,9 +64,12 @@ enum Measure {
         return size.withLock { $0 }
     }
 
+    /// Letters that compress little, as in real writes. They are made in advance, like the bare entry: each one costs a
+    /// system call.
+    private static let values = (0..<1024).map { _ in (0..<100).map { _ in UInt8.random(in: 33...126) } }
+
     private static func write(_ number: UInt64) -> OutstandingWrite {
-        // Letters that compress little, as in real writes.
-        let value = (0..<100).map { _ in UInt8.random(in: 33...126) }
+        let value = values[Int(number % 1024)]
         let key = Array("\(number)".utf8)
         return OutstandingWrite(origin: "us", incarnation: 1, sequence: number, key: key, value: value)
     }
