@@ -9,7 +9,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
+#include <sys/timerfd.h>
 #include <sys/uio.h>
+#include <time.h>
 #include <unistd.h>
 #include <valgrind/callgrind.h>
 
@@ -92,6 +94,35 @@ static ssize_t count_write(int file, ssize_t size) {
         if (!next) next = (__typeof__(&name))dlsym(RTLD_NEXT, #name); \
         next; \
     })
+
+// The store chooses the thread of a transaction by the time of the last commits, and looks for lost files from time to time. So
+// its counts would depend on the disk and on the load of the machine. Here, its time passes a thousand times more slowly.
+
+static struct timespec scaled(struct timespec time, long long times, long long divided_by) {
+    long long nanoseconds = (time.tv_sec * 1000000000LL + time.tv_nsec) / divided_by * times;
+    return (struct timespec){.tv_sec = nanoseconds / 1000000000, .tv_nsec = nanoseconds % 1000000000};
+}
+
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    int result = NEXT(clock_gettime)(clock, time);
+    if (result == 0 && clock == CLOCK_MONOTONIC) *time = scaled(*time, 1, 1000);
+    return result;
+}
+
+/// Dispatch's timer on that clock. It must be as slow, or Dispatch would set it again and again.
+static int slow_timer = -1;
+
+int timerfd_create(int clock, int flags) {
+    int timer = NEXT(timerfd_create)(clock, flags);
+    if (clock == CLOCK_MONOTONIC) slow_timer = timer;
+    return timer;
+}
+
+int timerfd_settime(int timer, int flags, const struct itimerspec *wanted, struct itimerspec *old) {
+    struct itimerspec set = *wanted;
+    if (timer == slow_timer) set.it_value = scaled(set.it_value, 1000, 1);
+    return NEXT(timerfd_settime)(timer, flags, &set, old);
+}
 
 ssize_t write(int file, const void *bytes, size_t size) { return count_write(file, NEXT(write)(file, bytes, size)); }
 

@@ -64,8 +64,9 @@ enum Measure {
         return size.withLock { $0 }
     }
 
-    /// Letters that compress little, as in real writes. They are made in advance, like the bare entry: each one costs a
-    /// system call.
+    /// Letters that compress little, as in real writes.
+    ///
+    /// They are made in advance, like the bare entry, because each random letter takes a system call.
     private static let values = (0..<1024).map { _ in (0..<100).map { _ in UInt8.random(in: 33...126) } }
 
     private static func write(_ number: UInt64) -> OutstandingWrite {
