@@ -75,13 +75,14 @@ import Testing
     @Test("an upgrade cannot be completed while a member is older or absent", .timeLimit(.minutes(10)))
     func unready() async throws {
         let replicas = try await Replicas(MemoryLog(), count: 0)
-        for name in ["r0", "r1"] { try await replicas.start(name) { $0.proposalMilliseconds = 1000 } }
-        let (log, controller) = (replicas.log, ReplicatedController(replicas.replicas[0]))
+        let (log, controller) = (replicas.log, ReplicatedController(try await replicas.start("r0")))
+        // This member waits only a second for reports. On a busy machine, it can miss those of others too.
+        let hasty = ReplicatedController(try await replicas.start("r1") { $0.proposalMilliseconds = 1000 })
         try await log.report(MemberReport(member: "older", syncedIndex: 0))
-        try await until { await error({ try await controller.configure(Replicas.configuration) }) == nil }
+        try await controller.configure(Replicas.configuration)
 
-        let absent = await error { try await controller.raiseVersion() }
-        #expect(absent?.code == .illegalTransition && absent?.message.contains("no report comes from older") == true)
+        let absent = try #require(await error { try await hasty.raiseVersion() })
+        #expect(absent.code == .illegalTransition && absent.message.contains(/no report comes from (r\d, )*older/))
         let reporting = Task {
             var report = MemberReport(member: "older", syncedIndex: 0)
             while !Task.isCancelled {
@@ -90,17 +91,15 @@ import Testing
                 await Task.yield()
             }
         }
-        try await until {
-            await error({ try await controller.raiseVersion() })?.message.contains("version runs on older") == true
-        }
+        #expect(await error { try await controller.raiseVersion() }?.message.contains("version runs on older") == true)
         // The same through a member that has not reported yet.
         let silent = try await replicas.start("r2") {
             ($0.proposalMilliseconds, $0.maintenanceMilliseconds) = (1000, 3_600_000)
         }
         try await until { try await log.members().contains(where: { $0.member == "r2" }) }
         try await log.forget(member: "r2")
-        let unheard = await error { try await ReplicatedController(silent).raiseVersion() }
-        #expect(unheard?.message.contains("no report comes from r2") == true, "\(String(describing: unheard))")
+        let unheard = try #require(await error { try await ReplicatedController(silent).raiseVersion() })
+        #expect(unheard.message.contains(/no report comes from (\w+, )*r2/), "\(unheard)")
         await replicas.stop("r2")
         reporting.cancel()
         await reporting.value
