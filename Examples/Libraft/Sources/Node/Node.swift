@@ -83,7 +83,9 @@ struct Node {
     /// Appends each write until it is acknowledged.
     private func write(_ numbers: ClosedRange<UInt64>, _ controller: ReplicatedController) async throws {
         let path = directory + "/acknowledged"
-        if !FileManager.default.fileExists(atPath: path) { FileManager.default.createFile(atPath: path, contents: nil) }
+        if !FileManager.default.fileExists(atPath: path) {
+            _ = FileManager.default.createFile(atPath: path, contents: nil)
+        }
         guard let file = FileHandle(forWritingAtPath: path) else { fatalError("'\(path)' cannot be written") }
         try file.seekToEnd()
         try await withThrowingTaskGroup(of: Void.self) { group in
