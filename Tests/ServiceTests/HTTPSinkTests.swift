@@ -60,7 +60,7 @@ import Testing
     func cancelled(status: Int) async throws {
         let sink = HTTPSink(url: try #require(URL(string: "\(region.address)/\(status)")))
         for _ in 0..<60 {
-            // The first answer cancels the other requests, which are almost as far.
+            // The first answer cancels the other requests, just as their own answers arrive.
             try await withThrowingTaskGroup { group in
                 for _ in 0..<4 { group.addTask { try await sink.probe() } }
                 try await group.next()
