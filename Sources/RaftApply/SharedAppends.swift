@@ -8,6 +8,9 @@ internal import ReplayStore
 /// The first calls are sent at once. Calls that arrive meanwhile wait and share a command, because a command with many
 /// writes costs the cluster about as much as one with few. If a command is refused because of the writes of one call,
 /// the other calls still succeed.
+///
+/// The callers of a finished command usually call again at once, so the next command waits for them briefly. Otherwise
+/// the first of them would go alone, and the others would wait for that command. A lone caller never waits.
 final class SharedAppends: Sendable {
     /// The parameters that all calls of a command must share.
     struct Target: Hashable, Sendable {
@@ -25,10 +28,17 @@ final class SharedAppends: Sendable {
     /// The most bytes and writes in a shared command; a larger call is sent alone.
     static let bytesMax = 256 << 10
     static let writesMax = 4096
+    /// The longest wait for answered callers; it also ends after half the time of their command.
+    private static let gatherNanosecondsMax: UInt64 = 5_000_000
 
     fileprivate struct State: Sendable {
         var waiting: [SharedAppend] = []
         var underWay = 0
+        /// How many answered callers have not called again, and when the wait for them ends.
+        var expected = 0
+        var waitsUntil: UInt64 = 0
+        /// Whether a task will look again when that wait ends.
+        var hasTimer = false
     }
 
     private let state = Lock(State())
@@ -42,7 +52,10 @@ final class SharedAppends: Sendable {
         let outcome = await withTaskCancellationHandler {
             await withCheckedContinuation { waiting in
                 call.wait(waiting)
-                state.withLock { $0.waiting.append(call) }
+                state.withLock { state in
+                    state.waiting.append(call)
+                    state.expected = max(0, state.expected - 1)
+                }
                 start()
                 if Task.isCancelled { cancel(call) }
             }
@@ -70,25 +83,44 @@ final class SharedAppends: Sendable {
         call.end(.failure(error))
     }
 
-    /// Sends the next waiting calls, unless too many commands are under way.
+    /// Sends the next waiting calls, unless too many commands are under way, or more callers are expected.
     private func start() {
-        let calls = state.withLock { state -> [SharedAppend] in
-            guard state.underWay < Self.commandsMax, let first = state.waiting.first else { return [] }
-            state.underWay += 1
-            return state.takeGroup(for: first.target)
+        let now = System.monotonicNanoseconds
+        let (calls, pause) = state.withLock { state -> ([SharedAppend], UInt64?) in
+            guard state.underWay < Self.commandsMax, let first = state.waiting.first else { return ([], nil) }
+            if state.expected > 0, now < state.waitsUntil {
+                defer { state.hasTimer = true }
+                return ([], state.hasTimer ? nil : state.waitsUntil - now)
+            }
+            (state.underWay, state.expected) = (state.underWay + 1, 0)
+            return (state.takeGroup(for: first.target), nil)
+        }
+        if let pause {
+            Task.here {
+                try? await Task.sleep(nanoseconds: pause)
+                self.state.withLock { $0.hasTimer = false }
+                self.start()
+            }
         }
         guard !calls.isEmpty else { return }
         // In a separate task, so that the cancellation of one caller does not cancel the others.
         Task.here {
-            await self.perform(calls)
-            self.state.withLock { $0.underWay -= 1 }
+            let outcome = await self.outcome(of: calls.flatMap(\.writes), calls[0].target)
+            let end = System.monotonicNanoseconds
+            self.state.withLock { state in
+                state.underWay -= 1
+                state.expected += calls.count
+                state.waitsUntil = end + min((end - now) / 2, Self.gatherNanosecondsMax)
+            }
+            await self.answer(calls, with: outcome)
             self.start()
         }
+        // Calls for another target, or beyond the limits of a command, can go beside it.
+        start()
     }
 
-    private func perform(_ calls: [SharedAppend]) async {
+    private func answer(_ calls: [SharedAppend], with outcome: Outcome) async {
         let target = calls[0].target
-        let outcome = await outcome(of: calls.flatMap(\.writes), target)
         switch outcome {
         case .success(let receipts):
             let shares = receipts.map { $0.shares(of: calls.map(\.writes.count)) }
