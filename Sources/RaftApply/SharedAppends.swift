@@ -5,12 +5,9 @@ internal import ReplayStore
 
 /// Combines concurrent appends into one command of the log.
 ///
-/// The first calls are sent at once. Calls that arrive meanwhile wait and share a command, because a command with many
+/// The first call is sent at once. Calls that arrive meanwhile wait and share a command, because a command with many
 /// writes costs the cluster about as much as one with few. If a command is refused because of the writes of one call,
 /// the other calls still succeed.
-///
-/// The callers of a finished command usually call again at once, so the next command waits for them briefly. Otherwise
-/// the first of them would go alone, and the others would wait for that command. A lone caller never waits.
 final class SharedAppends: Sendable {
     /// The parameters that all calls of a command must share.
     struct Target: Hashable, Sendable {
@@ -23,22 +20,23 @@ final class SharedAppends: Sendable {
     /// Sends writes as one command.
     typealias Send = @Sendable ([OutstandingWrite], Target) async throws(HoldfastError) -> [AppendReceipt]
 
-    /// The most commands under way at once: while one is sent, the next is applied.
+    /// The most commands under way at once.
     private static let commandsMax = 2
+    /// How long the last command must have been under way before one that is not full joins it.
+    ///
+    /// On a fast log, more commands would only be smaller, and cost more. Between distant members, they shorten the wait.
+    private static let slowNanoseconds: UInt64 = 20_000_000
     /// The most bytes and writes in a shared command; a larger call is sent alone.
     static let bytesMax = 256 << 10
     static let writesMax = 4096
-    /// The longest wait for answered callers; it also ends after half the time of their command.
-    private static let gatherNanosecondsMax: UInt64 = 5_000_000
 
     fileprivate struct State: Sendable {
         var waiting: [SharedAppend] = []
         var underWay = 0
-        /// How many answered callers have not called again, and when the wait for them ends.
-        var expected = 0
-        var waitsUntil: UInt64 = 0
-        /// Whether a task will look again when that wait ends.
-        var hasTimer = false
+        /// When the last command was sent.
+        var sentAt: UInt64 = 0
+        /// The bytes and the writes of the calls that have come since.
+        var arrived = (bytes: 0, writes: 0)
     }
 
     private let state = Lock(State())
@@ -54,7 +52,7 @@ final class SharedAppends: Sendable {
                 call.wait(waiting)
                 state.withLock { state in
                     state.waiting.append(call)
-                    state.expected = max(0, state.expected - 1)
+                    state.arrived = (state.arrived.bytes + call.bytes, state.arrived.writes + writes.count)
                 }
                 start()
                 if Task.isCancelled { cancel(call) }
@@ -83,40 +81,25 @@ final class SharedAppends: Sendable {
         call.end(.failure(error))
     }
 
-    /// Sends the next waiting calls, unless too many commands are under way, or more callers are expected.
+    /// Sends the next waiting calls, unless they are better off waiting for a command under way.
     private func start() {
         let now = System.monotonicNanoseconds
-        let (calls, pause) = state.withLock { state -> ([SharedAppend], UInt64?) in
-            guard state.underWay < Self.commandsMax, let first = state.waiting.first else { return ([], nil) }
-            if state.expected > 0, now < state.waitsUntil {
-                defer { state.hasTimer = true }
-                return ([], state.hasTimer ? nil : state.waitsUntil - now)
-            }
-            (state.underWay, state.expected) = (state.underWay + 1, 0)
-            return (state.takeGroup(for: first.target), nil)
-        }
-        if let pause {
-            Task.here {
-                try? await Task.sleep(nanoseconds: pause)
-                self.state.withLock { $0.hasTimer = false }
-                self.start()
-            }
+        let calls = state.withLock { state -> [SharedAppend] in
+            guard state.underWay < Self.commandsMax, let first = state.waiting.first else { return [] }
+            let isFull = state.arrived.bytes >= Self.bytesMax || state.arrived.writes >= Self.writesMax
+            guard state.underWay == 0 || isFull || now > state.sentAt + Self.slowNanoseconds else { return [] }
+            (state.underWay, state.sentAt, state.arrived) = (state.underWay + 1, now, (0, 0))
+            return state.takeGroup(for: first.target)
         }
         guard !calls.isEmpty else { return }
         // In a separate task, so that the cancellation of one caller does not cancel the others.
         Task.here {
             let outcome = await self.outcome(of: calls.flatMap(\.writes), calls[0].target)
-            let end = System.monotonicNanoseconds
-            self.state.withLock { state in
-                state.underWay -= 1
-                state.expected += calls.count
-                state.waitsUntil = end + min((end - now) / 2, Self.gatherNanosecondsMax)
-            }
-            await self.answer(calls, with: outcome)
+            self.state.withLock { $0.underWay -= 1 }
+            // The log works on the next command while these callers wake up.
             self.start()
+            await self.answer(calls, with: outcome)
         }
-        // Calls for another target, or beyond the limits of a command, can go beside it.
-        start()
     }
 
     private func answer(_ calls: [SharedAppend], with outcome: Outcome) async {
