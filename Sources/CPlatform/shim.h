@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <sys/types.h>
+#include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/vfs.h>
 #include <sys/wait.h>
@@ -17,6 +18,7 @@ extern int pthread_setname_np(pthread_t thread, const char *name);
 extern int memfd_create(const char *name, unsigned int flags);
 extern int signalfd(int descriptor, const sigset_t *mask, int flags);
 extern int pipe2(int descriptors[2], int flags);
+extern int accept4(int socket, struct sockaddr *address, socklen_t *length, int flags);
 extern int pthread_clockjoin_np(pthread_t thread, void **result, clockid_t clock, const struct timespec *end);
 extern int posix_spawn_file_actions_addclosefrom_np(posix_spawn_file_actions_t *actions, int from);
 
@@ -25,6 +27,14 @@ static inline int holdfast_pidfd_open(pid_t process) { return (int)syscall(SYS_p
 
 static inline int holdfast_exit_status(int status) { return WIFEXITED(status) ? WEXITSTATUS(status) : -1; }
 static inline int holdfast_signal(int status) { return WIFSIGNALED(status) ? WTERMSIG(status) : 0; }
+
+// The process at the other end of a Unix socket; 0 if it is unknown.
+static inline pid_t holdfast_peer(int socket) {
+    struct { pid_t process; uid_t user; gid_t group; } peer = {0};
+    socklen_t length = sizeof peer;
+    getsockopt(socket, SOL_SOCKET, 17 /* SO_PEERCRED */, &peer, &length);
+    return peer.process;
+}
 
 // O_TMPFILE: creates an unnamed file in a directory.
 enum { holdfast_unnamed = 020000000 | O_DIRECTORY };

@@ -98,20 +98,26 @@ extension RegionFailoverController {
     /// This never throws: if the store cannot be read, ``Health/failure`` has the error. It also updates the gauges of
     /// the regions' states. ``run()`` calls it before each tick.
     public func health() async -> Health {
-        let machine = failover.committed
-        var health = Health(epoch: machine.epoch, actingPrimary: machine.actingPrimary, regions: [])
+        var health = await Health(store, failover.committed, now: now)
+        health.tickFailure = tickFailure
+        return health
+    }
+}
+
+extension Health {
+    /// Reads the health of a store whose failover machine is `machine`.
+    package init(_ store: ReplayStore, _ machine: FailoverMachine, now: Timestamp) async {
+        self.init(epoch: machine.epoch, actingPrimary: machine.actingPrimary, regions: [])
         do throws(HoldfastError) {
-            health.tickFailure = tickFailure
             try store.checkUsable()
-            health.spaceRefusal = store.spaceRefusal
-            let now = now
-            let queues = try await statistics()
-            health.totalUse = try await totalLimits().use(of: queues)
+            spaceRefusal = store.spaceRefusal
+            let queues = try await store.statistics()
+            totalUse = try await store.totalLimits().use(of: queues)
             for queue in queues {
                 guard let status = machine.statuses.first(where: { $0.region == queue.region }) else { continue }
                 status.report()
-                health.regions.append(
-                    Health.Region(
+                regions.append(
+                    Region(
                         region: queue.region,
                         role: status.role,
                         state: status.state,
@@ -126,8 +132,7 @@ extension RegionFailoverController {
                 )
             }
         } catch {
-            health.failure = error
+            failure = error
         }
-        return health
     }
 }

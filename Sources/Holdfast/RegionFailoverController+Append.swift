@@ -142,7 +142,7 @@ extension RegionFailoverController {
     }
 
     /// Appends writes with an identity, or `new` ones without.
-    @inline(__always) private func append(
+    @inline(__always) func append(
         _ writes: [OutstandingWrite],
         new: [NewWrite],
         to regions: [RegionID],

@@ -42,14 +42,7 @@ extension RegionFailoverController {
     /// - Returns: The number of entries and their positions, for each region whose next append would drop entries.
     /// - Throws: ``HoldfastError``, with `closed`, `damaged` or `ioFailed`.
     public func dropEstimatesOfAcceptedClock() async throws(HoldfastError) -> [RegionID: DropEstimate] {
-        let (reading, codec) = (clock.source.reading, store.codec)
-        return try await store.read { (view) throws(HoldfastError) in
-            try view.dropEstimates(
-                [:],
-                total: try view.totalLimits(),
-                clock: view.superblock.clock?.accepting(reading),
-                now: reading.wall
-            ) { (block) throws(FormatError) in try block.entries(codec) }
-        }
+        let reading = clock.source.reading
+        return try await store.dropEstimates(accepting: reading, now: reading.wall)
     }
 }

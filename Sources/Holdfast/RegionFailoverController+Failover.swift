@@ -196,16 +196,20 @@ extension RegionFailoverController {
     /// Executes a command in a transaction of its own.
     ///
     /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
-    func execute(_ command: FailoverCommand, adding puts: [Int] = []) async throws(HoldfastError) -> FailoverOutcome {
+    /// `caller`: The source of the command, for the log.
+    func execute(_ command: FailoverCommand, adding puts: [Int] = [], by caller: String = "a call")
+        async throws(HoldfastError) -> FailoverOutcome
+    {
         let clock = clock
         return tell(
             try await store.transact(adding: puts) { (transaction) throws(HoldfastError) in
                 try command.execute(in: &transaction, now: clock.now)
-            }
+            },
+            by: caller
         )
     }
 
-    private func tell(_ outcome: FailoverOutcome, by caller: String = "a call") -> FailoverOutcome {
+    private func tell(_ outcome: FailoverOutcome, by caller: String) -> FailoverOutcome {
         for event in outcome.events { store.options.logger.lead(event, by: caller) }
         return outcome
     }

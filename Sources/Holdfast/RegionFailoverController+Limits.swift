@@ -33,10 +33,7 @@ extension RegionFailoverController {
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `poisoned` or `ioFailed`.
     @discardableResult
     public func dropExcess(for region: RegionID) async throws(HoldfastError) -> UInt64 {
-        let clock = clock
-        return try await store.transact { (transaction) throws(HoldfastError) in
-            try transaction.dropExcess(of: region, now: clock.now)
-        }
+        try await execute(.dropExcess(region)).settled.count
     }
 
     /// Estimates what the next append would drop if a region's queue had these limits; changes nothing.
@@ -70,22 +67,13 @@ extension RegionFailoverController {
         of limits: [RegionID: QueueLimits] = [:],
         total: TotalLimits? = nil
     ) async throws(HoldfastError) -> [RegionID: DropEstimate] {
-        let now = now
-        let codec = store.codec
-        return try await store.read { (view) throws(HoldfastError) in
-            let wanted = if let total { total } else { try view.totalLimits() }
-            return try view.dropEstimates(limits, total: wanted, clock: view.superblock.clock, now: now) {
-                (block) throws(FormatError) in try block.entries(codec)
-            }
-        }
+        try await store.dropEstimates(of: limits, total: total, now: now)
     }
 
     /// The total limits of all queues.
     ///
     /// - Throws: ``HoldfastError``, with `closed`, `damaged` or `ioFailed`.
-    public func totalLimits() async throws(HoldfastError) -> TotalLimits {
-        try await store.read { (view) throws(HoldfastError) in try view.totalLimits() }
-    }
+    public func totalLimits() async throws(HoldfastError) -> TotalLimits { try await store.totalLimits() }
 
     /// Sets the total limits of all queues.
     ///

@@ -9,10 +9,7 @@ extension RegionFailoverController {
     ///
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `damaged` or `ioFailed`.
     public func replaySettings(for region: RegionID) async throws(HoldfastError) -> ReplaySettings {
-        try await store.read { (view) throws(HoldfastError) in
-            guard try view.regionRow(region) != nil else { throw .unknownRegion(region) }
-            return try view.replaySettings(region)
-        }
+        try await store.replaySettings(for: region)
     }
 
     /// Sets the replay settings of a region.

@@ -1,3 +1,4 @@
+private import Logging
 private import Platform
 public import RegionFailover
 public import ReplayFormat
@@ -9,6 +10,8 @@ public import ReplayStore
 /// change survives a crash of the process, a crash of the system and a power loss. When it throws, nothing has changed,
 /// unless the error says that the outcome is unknown. Concurrent calls share a transaction.
 ///
+/// While it is open, the controller takes commands from the tool and from other programs: see <doc:ControlSocket>.
+///
 /// Use one controller for each deployment. Two controllers without a common replicated log are two deployments, each
 /// with its own primary: see the article "Failover".
 public final class RegionFailoverController: Sendable {
@@ -17,13 +20,24 @@ public final class RegionFailoverController: Sendable {
     let clock: ControllerClock
     let line = AppendLine()
     let gauges = QueueGauges()
+    let board = ReplayBoard()
+    private let server = Lock<ControlServer?>(nil)
     private let lastTickFailure = Lock<HoldfastError?>(nil)
 
     private init(_ store: ReplayStore, _ failover: FailoverState, _ clock: ControllerClock) {
         self.store = store
         self.failover = failover
         self.clock = clock
+        guard store.options.listens else { return }
+        let data = store.path + "/" + DataFile.name
+        let started = ControlServer.start(in: store.path, beside: data, store.options.logger) { [weak self] in
+            self.map(OwnQueues.init)
+        }
+        server.withLock { $0 = started }
     }
+
+    // The socket must go before the store's lock: the next holder of the lock creates its own.
+    deinit { server.withLock { $0 }?.stop() }
 
     /// The error of the last tick; nil if it succeeded.
     var tickFailure: HoldfastError? {
@@ -130,6 +144,7 @@ public final class RegionFailoverController: Sendable {
     /// The changes of the waiting calls are durable. Later calls throw `closed`. The regions' silence up to now is
     /// stored. Closing a closed controller does nothing.
     public func close() async {
+        await server.withLock { $0 }?.close()
         // Ignore an error: only the silence since the last commit is lost then.
         try? await store.transact { (transaction) throws(HoldfastError) in transaction.touch() }
         await store.close()
@@ -184,11 +199,7 @@ public final class RegionFailoverController: Sendable {
     ///
     /// - Throws: ``HoldfastError`` with `unknownRegion`, `closed`, `damaged` or `ioFailed`.
     public func pending(for region: RegionID) async throws(HoldfastError) -> QueueSummary {
-        let now = clock.now
-        return try await store.read { (view) throws(HoldfastError) in
-            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            return QueueSummary(QueueStatistics(region, row), now: now)
-        }
+        QueueSummary(try await store.statistics(of: region), now: clock.now)
     }
 
     /// The statistics of every queue, in byte order of the regions' names.

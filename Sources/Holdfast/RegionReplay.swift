@@ -34,7 +34,6 @@ final class RegionReplay: Sendable {
         self.status = Lock(ReplayStatus(region))
     }
 
-    var store: ReplayStore { queues.store }
     private var time: any TimeSource { queues.source }
     var elapsed: Int64 { time.elapsedMilliseconds }
     var isEnding: Bool { stop.isEnded || Task.isCancelled }
@@ -84,7 +83,7 @@ final class RegionReplay: Sendable {
     private static let lookEveryMilliseconds: Int64 = 250
 
     /// Claims the queue, so that no other service replays it.
-    func claim() throws(HoldfastError) -> QueueClaim { try store.claimQueue(region) }
+    func claim() throws(HoldfastError) -> QueueClaim? { try queues.ownStore?.claimQueue(region) }
 
     /// Ends a wait after a failed send at once.
     func retryNow() {
@@ -98,15 +97,17 @@ final class RegionReplay: Sendable {
     }
 
     /// Sends until the service ends; returns the error if the store has caused the end.
-    func run(_ claim: QueueClaim) async -> HoldfastError? {
+    func run(_ claim: QueueClaim?) async -> HoldfastError? {
         defer { withExtendedLifetime(claim) {} }
+        queues.board.show(status, of: region)
+        defer { queues.board.show(nil, of: region) }
         // This task is cancelled when the function returns.
         async let _: Void? = probes?.run()
         var progress = Progress(pace: ReplayPace(.standard))
         while !isEnding {
             let version = queues.signal.version(of: region)
             do throws(HoldfastError) {
-                try await step(&progress, claim.number)
+                try await step(&progress, claim?.number ?? 0)
             } catch {
                 switch error.code {
                 // At a shutdown, the program may close the store before the service ends.
@@ -168,7 +169,9 @@ final class RegionReplay: Sendable {
             storeWorks()
         }
         if look.row.isPaused { return try await waitOutPause(look) }
-        guard look.row.entries > 0 else { return await waitForChange(after: look.version) }
+        guard look.row.entries > 0, !queues.board.isInterrupted(region) else {
+            return await waitForChange(after: look.version)
+        }
         guard !isWaiting(&progress) else {
             return await sleep(progress.wait.end - elapsed, afterHeartbeat: progress.heartbeats)
         }
@@ -190,7 +193,7 @@ final class RegionReplay: Sendable {
             region: region,
             attempt: Int(progress.attempts) + 1,
             head: head,
-            store: store,
+            store: queues.ownStore,
             claim: claim,
             now: { queues.now }
         )
@@ -268,7 +271,7 @@ final class RegionReplay: Sendable {
     }
 
     func log(_ level: Logger.Level, _ message: String, _ metadata: Logger.Metadata) {
-        store.options.logger.log(
+        queues.logger.log(
             level: level,
             "\(message)",
             metadata: metadata.merging(["holdfast.region": "\(region)"]) { $1 }

@@ -1,13 +1,17 @@
+package import Logging
 package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
 
 /// The queues that a ``ReplayService`` sends, and the way to change them.
 ///
-/// They are in a standalone store of this process, or in the store of a replica, which is changed through its log.
+/// They are in a standalone store of this process, in the store of a replica, which is changed through its log, or in the
+/// store of a service.
 package protocol ReplayQueues: Sendable {
-    /// The store with the queues.
-    var store: ReplayStore { get }
+    /// The store with the queues; nil if another process can have it open.
+    var ownStore: ReplayStore? { get }
+    var logger: Logger { get }
+    var board: ReplayBoard { get }
     /// Wakes the tasks that wait for a queue to change.
     var signal: QueueSignal { get }
     /// Counts the heartbeats of each region, and wakes the tasks that wait for one.
@@ -52,12 +56,16 @@ package protocol ReplayQueues: Sendable {
     func heard(from region: RegionID) async
 }
 
-extension ReplayQueues {
+/// Queues in a store that this process has open.
+package protocol StoreQueues: ReplayQueues {
+    var store: ReplayStore { get }
+}
+
+extension StoreQueues {
+    package var ownStore: ReplayStore? { store }
+    package var logger: Logger { store.options.logger }
     package var signal: QueueSignal { store.signal }
     package var heartbeats: QueueSignal { store.heartbeats }
-
-    package func begin() {}
-    package func end() async {}
 
     package func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
@@ -74,6 +82,12 @@ extension ReplayQueues {
     ) async throws(HoldfastError) -> ReplayStore.Head {
         try await store.readHead(region, entriesMax: entriesMax, bytesMax: bytesMax, now: { now })
     }
+
+}
+
+extension ReplayQueues {
+    package func begin() {}
+    package func end() async {}
 
     package func change(of region: RegionID, after version: UInt64) async {
         await signal.wait(for: region, after: version)
@@ -98,12 +112,13 @@ package enum ReplayPart: Sendable {
 }
 
 /// The queues of a standalone store.
-package struct OwnQueues: ReplayQueues {
+package struct OwnQueues: StoreQueues {
     let controller: RegionFailoverController
 
     package init(_ controller: RegionFailoverController) { self.controller = controller }
 
     package var store: ReplayStore { controller.store }
+    package var board: ReplayBoard { controller.board }
     package var source: any TimeSource { controller.clock.source }
     package var now: Timestamp { controller.now }
     package var regions: [RegionID] { controller.configuration.regions }

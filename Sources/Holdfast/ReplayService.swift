@@ -223,7 +223,7 @@ public final class ReplayService: Sendable {
     private func send() async -> HoldfastError? {
         let known = Set(queues.regions)
         if let unknown = replays.keys.sorted().first(where: { !known.contains($0) }) { return .unknownRegion(unknown) }
-        var claimed: [(replay: RegionReplay, claim: QueueClaim)] = []
+        var claimed: [(replay: RegionReplay, claim: QueueClaim?)] = []
         for replay in replays.values {
             do throws(HoldfastError) {
                 claimed.append((replay, try replay.claim()))

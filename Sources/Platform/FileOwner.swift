@@ -41,6 +41,17 @@ struct FileOwner {
         let isGroup = try file.group() == group
         _ = fchmod(file.descriptor, isGroup ? mode : mode & ~0o070)
     }
+
+    /// Does the same for a socket, which cannot be opened as a file.
+    ///
+    /// A link in its place is not followed. Wrong permissions would let others send commands, so they are an error.
+    func take(socket path: String) throws(SystemError) {
+        let isGroup = unsafe lchown(path, user, group) == 0 || lchown(path, uid_t.max, group) == 0
+        let mode = (mode ?? 0o600) & (isGroup ? 0o777 : 0o707)
+        guard unsafe fchmodat(AT_FDCWD, path, mode, AT_SYMLINK_NOFOLLOW) == 0 else {
+            throw SystemError(call: "fchmodat", number: errno, path: path)
+        }
+    }
 }
 
 extension File {

@@ -52,6 +52,12 @@ package enum FileSystem {
         return unsafe lstat(path, &status) == 0 && status.st_mode & S_IFMT == S_IFLNK
     }
 
+    /// Whether `path` itself is a socket.
+    package static func isSocket(_ path: String) -> Bool {
+        var status = stat()
+        return unsafe lstat(path, &status) == 0 && status.st_mode & S_IFMT == S_IFSOCK
+    }
+
     /// Whether anything is at `path`, including a dangling symbolic link.
     package static func exists(_ path: String) -> Bool {
         var status = stat()

@@ -56,6 +56,8 @@ private import Glibc
 package struct Patience {
     private let milliseconds: Int64
     private let slow: () -> Void
+    /// Ends the wait early by returning true; it is asked 50 times a second.
+    package var isOver: (() -> Bool)?
 
     /// Waits at most this long for one holder of the lock.
     ///
@@ -87,7 +89,10 @@ package struct Patience {
         var (seen, waited, isTold) = (holder(), Int64(0), false)
         while waited < milliseconds {
             let step = min(1000, milliseconds - waited)
-            if request.wait(milliseconds: step) { return }
+            let part = isOver == nil ? step : 20
+            for begin in stride(from: 0, to: step, by: Int(part)) {
+                if request.wait(milliseconds: min(part, step - begin)) || isOver?() == true { return }
+            }
             waited += step
             if !isTold, step == 1000 { slow() }
             isTold = true

@@ -84,17 +84,3 @@ extension ReplicatedController {
         }
     }
 }
-
-extension DeadLetterSelection {
-    /// The most positions that one command names, since each step of a call has a command of its own.
-    private static let positionsMax = 16_384
-
-    /// Selections with few positions each, which together select the same letters, in order.
-    fileprivate var parts: [Self] {
-        guard case .positions(let positions) = self, positions.count > Self.positionsMax else { return [self] }
-        let sorted = positions.sorted()
-        return stride(from: 0, to: sorted.count, by: Self.positionsMax).map { start in
-            .positions(Set(sorted[start...].prefix(Self.positionsMax)))
-        }
-    }
-}

@@ -18,20 +18,12 @@ extension ReplicatedController: DeploymentController {
         force: Bool = false,
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> Promotion {
-        try await replica.wait(for: .linearizable)
-        // A member with an older program would stop at this command.
-        guard replica.stateMachine.version >= FailoverCommand.choosingVersion else {
-            var error = HoldfastError(
-                code: .illegalTransition,
-                message:
-                    "The replicas still use the rules of an older version, in which nobody can name the next primary. "
-                    + "Nothing changed. Complete the upgrade with raiseVersion, or leave out the region's name: the plan "
-                    + "says which region leads then.",
-                region: successor
-            )
-            error.attempted = "demoteAndPromote"
-            throw error
-        }
+        try await requireNewRules(
+            for: "demoteAndPromote",
+            of: successor,
+            "nobody can name the next primary",
+            otherwise: ", or leave out the region's name: the plan says which region leads then"
+        )
         return try await execute(.replacePrimary(failed, with: successor, force: force, ifEpoch: ifEpoch)).promotion
     }
 

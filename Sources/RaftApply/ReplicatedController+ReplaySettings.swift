@@ -13,9 +13,6 @@ extension ReplicatedController {
         _ consistency: ReadConsistency = .linearizable
     ) async throws(HoldfastError) -> ReplaySettings {
         try await replica.wait(for: consistency)
-        return try await replica.stateMachine.store.read { (view) throws(HoldfastError) in
-            guard try view.regionRow(region) != nil else { throw .unknownRegion(region) }
-            return try view.replaySettings(region)
-        }
+        return try await replica.stateMachine.store.replaySettings(for: region)
     }
 }

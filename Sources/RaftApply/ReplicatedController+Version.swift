@@ -1,5 +1,6 @@
 internal import Holdfast
 internal import Platform
+internal import RegionFailover
 public import ReplayStore
 
 extension ReplicatedController {
@@ -13,13 +14,32 @@ extension ReplicatedController {
     /// | version | rule |
     /// |---|---|
     /// | 2 | A write that differs from the queued write of the same identity is refused with `identityConflict`. An equal one is a duplicate, however old its identity is |
-    /// | 3 | A failover prefers regions that are not behind, and can be given the next primary |
+    /// | 3 | A failover prefers regions that are not behind, and can be given the next primary. The tool can drain a queue, and drop what exceeds its limits |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
     ///   error of the proposal, such as `outcomeUnknown`.
     public func raiseVersion() async throws(HoldfastError) {
         try await checkMembers()
         _ = try await execute(.raiseVersion(FailoverCommand.versionMax))
+    }
+
+    /// Refuses a command of version 3 while the log has older rules: a member with an older program would stop at it.
+    ///
+    /// `lack`: What the older rules do not allow, for the message.
+    func requireNewRules(for attempt: String, of region: RegionID?, _ lack: String, otherwise: String = "")
+        async throws(HoldfastError)
+    {
+        if replica.stateMachine.version < FailoverCommand.choosingVersion { try await replica.wait(for: .linearizable) }
+        guard replica.stateMachine.version < FailoverCommand.choosingVersion else { return }
+        var error = HoldfastError(
+            code: .illegalTransition,
+            message:
+                "The replicas still use the rules of an older version, in which \(lack). Nothing changed. Complete the "
+                + "upgrade with raiseVersion\(otherwise).",
+            region: region
+        )
+        error.attempted = attempt
+        throw error
     }
 
     /// Lets a new deployment start with the newest rules that all members know.

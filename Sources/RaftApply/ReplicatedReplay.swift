@@ -45,9 +45,11 @@ extension ReplayService {
 }
 
 /// The queues of a replica: reads are local, and changes go through the log.
-struct ReplicatedQueues: ReplayQueues {
-    private let controller: ReplicatedController
-    private let replica: Replica
+struct ReplicatedQueues: StoreQueues {
+    let controller: ReplicatedController
+    let replica: Replica
+    /// Called with each change of the acting primary that a client of the control socket has caused.
+    var promoted: @Sendable (Promotion) -> Void = { _ in }
 
     init(_ controller: ReplicatedController) {
         self.controller = controller
@@ -55,6 +57,7 @@ struct ReplicatedQueues: ReplayQueues {
     }
 
     var store: ReplayStore { replica.stateMachine.store }
+    var board: ReplayBoard { replica.board }
     var source: any TimeSource { replica.clock.source }
     var now: Timestamp { replica.clock.now.time }
     var regions: [RegionID] { replica.stateMachine.machine?.configuration.regions ?? [] }

@@ -28,6 +28,20 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
     /// No entries.
     package init() {}
 
+    /// A copy of entries, in their order.
+    package init(_ entries: [QueueEntry]) {
+        while endIndex < entries.count {
+            let first = entries[endIndex].position
+            let run = zip(entries[endIndex...], 0..<UInt64(FrameContent.entriesMax))
+                .prefix { entry, offset in entry.position &- first == offset }.map(\.0)
+            let (writes, times) = (run.map(\.write), run.map(\.enqueuedAt))
+            let frame = FrameEntries(writes.span, enqueuedAt: times.span)
+            parts.append(Part(entries: frame, start: 0, index: endIndex, position: first))
+            endIndex += run.count
+            bytes += frame.rawBytes
+        }
+    }
+
     /// A copy of an entry.
     public subscript(index: Int) -> QueueEntry {
         let part = parts[part(of: index)]

@@ -35,7 +35,9 @@ package struct ErrorText: Sendable, ExpressibleByStringInterpolation, CustomStri
 
     static let nothingQueued: Self = "\("Nothing of the call was queued", as: .nothingQueued)"
 
-    private var parts: [(words: String, meaning: Meaning?)]
+    package private(set) var parts: [(words: String, meaning: Meaning?)]
+
+    package init(parts: [(words: String, meaning: Meaning?)]) { self.parts = parts }
 
     package init(stringLiteral text: String) { parts = [(text, nil)] }
 

@@ -14,7 +14,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
             case replayerActive, staleToken, cancelled, closed, poisoned, alreadyOpen, inUse, forkedChild
             case notFound, alreadyExists, notPermitted, networkFileSystem, formatTooNew, incomplete, backup
             case replicatedStore
-            case damaged, ioFailed
+            case damaged, ioFailed, malformedRequest
             case sessionExpired, overloaded, outcomeUnknown, clockStep, notConfigured, partMissing
             case notLeader, logUnavailable, logWentBack, logConflict, unknownCommand, digestMismatch, needsSnapshot
         }
@@ -152,6 +152,11 @@ public struct HoldfastError: Error, Sendable, Hashable {
         /// Everything acknowledged before is durable.
         public static var ioFailed: Self { Self(.ioFailed) }
 
+        /// A request on the control socket does not follow the protocol.
+        ///
+        /// Nothing changed.
+        public static var malformedRequest: Self { Self(.malformedRequest) }
+
         // Replication:
 
         /// The replicas have forgotten the session of the proposal, or the outcome of its command.
@@ -197,9 +202,9 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// The replica has stopped, and its store did not change.
         public static var logConflict: Self { Self(.logConflict) }
-        /// The log has a command that this version does not know.
+        /// The log has a command that this version does not know, or a client of the control socket has sent one.
         ///
-        /// The replica has stopped before the command, and its store did not change. Use a newer version.
+        /// The store did not change, and a replica has stopped before such a command of its log. Use a newer version.
         public static var unknownCommand: Self { Self(.unknownCommand) }
         /// The replica's state differs from that of most members, or no state has a majority.
         ///
@@ -221,7 +226,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
     }
 
     /// The exact cause of an error, where it needs another next step than the code alone.
-    package enum Reason: Sendable {
+    package enum Reason: String, Sendable {
         /// The data file is missing, but the LOCK file says that the directory had a store.
         case lostStore
         /// The store's directory was removed, renamed or replaced while the store was open.

@@ -20,6 +20,11 @@ public struct StoreOptions: Sendable {
     ///
     /// Normal events are logged at info or below, problems above that. Keys and values are never logged.
     public var logger: Logger
+    /// Whether a controller takes commands on `control.sock` in the store's directory; true by default.
+    ///
+    /// The tool and programs in other languages use that socket while the store is open. Only users who may write to
+    /// `data.mdb` can connect.
+    public var listens = true
     /// How many small transactions go to the data file before the store creates a journal.
     package var transactionsBeforeJournal = Self.journal.transactions
     /// The size of each file of the journal; when one is full, a checkpoint starts.

@@ -1,8 +1,6 @@
 package import RegionFailover
-internal import ReplayFormat
-package import ReplayStore
 
-extension FailoverEvent {
+extension FailoverEvent: JSONReadable {
     /// The event in the format of `history`, `simulate` and `snapshot`.
     package var json: JSON {
         var (replaced, epoch, more): (RegionID?, UInt64?, [(String, JSON)]) = (nil, nil, [])
@@ -25,9 +23,41 @@ extension FailoverEvent {
         ])
         return .object(members + more)
     }
+
+    package static var form: String { "an event" }
+
+    package init?(json: JSON) {
+        guard let members = Members(json: json), let kind = try? Self.kind(members),
+            let at = try? members.required("atMs", Timestamp.self)
+        else { return nil }
+        self.init(kind: kind, at: at, region: try? members.optional("region"))
+    }
+
+    private static func kind(_ members: Members) throws(JSONError) -> Kind? {
+        switch try members.required("event", String.self) {
+        case let name where name == "promoted" || name == "switchedOver":
+            let kind = name == "promoted" ? Kind.promoted : Kind.switchedOver
+            return kind(
+                try members.required("replaced"),
+                try members.required("epoch"),
+                try members.required("pending")
+            )
+        case "demoted": return .demoted(epoch: try members.required("epoch"))
+        case "replayed": return .replayed(entries: try members.required("replayed"))
+        case "readmitted": return .readmitted(forced: try members.optional("forced") ?? false)
+        case "configured":
+            return .configured(added: try members.required("added"), removed: try members.required("removed"))
+        case let name:
+            let plain: [Kind] = [
+                .suspect, .failed, .recovering, .healthy, .paused, .resumed, .resyncNeeded, .resyncCleared,
+                .detectorPaused,
+            ]
+            return plain.first { $0.name == name }
+        }
+    }
 }
 
-extension QueueSummary {
+extension QueueSummary: JSONReadable {
     /// The state of a queue at an event.
     ///
     /// `dead` and `needsResync` are included only if they are set.
@@ -39,25 +69,21 @@ extension QueueSummary {
         if needsResync { members.append(("needsResync", .bool(true))) }
         return .object(members)
     }
-}
 
-extension HoldfastError {
-    /// The error as one JSON object, with only the members that are set.
-    package var json: JSON { .object([("error", .object(members))]) }
+    package static var form: String { "the state of a queue" }
 
-    package var members: [(String, JSON)] {
-        JSON.members([
-            "code": .string(code.description), "region": region.map { .string($0.rawValue) },
-            "message": .string(message), "role": role.map { .string($0.rawValue) },
-            "state": state.map { .string($0.rawValue) }, "attempted": attempted.map { .string($0) },
-            (code == .staleEpoch ? "current" : "count"): count.map { .unsigned($0) },
-            (code == .full || code == .tooLarge ? "limit" : "field"): field.map { .string($0) },
-            "index": index.map { .integer(Int64($0)) }, "origin": identity.map { .string($0.origin.rawValue) },
-            "incarnation": identity.map { .unsigned($0.incarnation) },
-            "sequence": identity.map { .unsigned($0.sequence) },
-            "floor": floor.map {
-                .object([("incarnation", .unsigned($0.incarnation)), ("sequence", .unsigned($0.sequence))])
-            }, "path": path.map { .string($0) }, "systemCall": systemCall.map { .string($0) },
-        ])
+    package init?(json: JSON) {
+        guard let members = Members(json: json) else { return nil }
+        do throws(JSONError) {
+            self.init(
+                entries: try members.required("entries"),
+                bytes: try members.required("bytes"),
+                oldestMilliseconds: try members.required("oldestMs"),
+                dead: try members.optional("dead") ?? 0,
+                needsResync: try members.optional("needsResync") ?? false
+            )
+        } catch {
+            return nil
+        }
     }
 }

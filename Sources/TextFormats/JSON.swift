@@ -67,7 +67,7 @@ package struct JSONError: Error, CustomStringConvertible {
     /// The number of lines before the one with the error.
     package let line: UInt64
 
-    init(_ description: String, line: Int = 0) {
+    package init(_ description: String, line: Int = 0) {
         self.description = description
         self.line = UInt64(line)
     }

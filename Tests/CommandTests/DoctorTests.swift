@@ -4,8 +4,6 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@testable import HoldfastTool
-
 @Suite("The findings of doctor") struct DoctorTests {
     private struct Finding {
         var verdict: String
@@ -90,20 +88,21 @@ import Testing
         #expect(try store.run("region status", "us").output.contains(#""role":"secondary","state":"healthy""#))
     }
 
-    @Test("while a process has the store open, the advice names its method, and a command that waits for its end")
+    @Test("beside a service, the advice is the plain command; without its socket, a command that waits for its end")
     func inUse() throws {
         let directory = try TemporaryDirectory()
         let service = try Service(directory.appending("store"))
         let store = ToolStore(directory.appending("store"), in: directory)
+        #expect(try findings(store, "region sa").first?.action == "Run: holdfast region resume \(store.path) sa")
+        try FileManager.default.removeItem(atPath: store.path + "/control.sock")
         let refused = try store.run("region resume", "sa", "--wait", "0s", "--format", "json")
         let error = try #require(try object(refused.talk)?["error"] as? [String: Any])
         #expect(refused.status == 75)
-        #expect((error["message"] as? String)?.contains("call resume(_:) there") == true)
+        #expect((error["message"] as? String)?.contains("control.sock") == true)
         let next = try #require(error["next"] as? String)
         #expect(next == "holdfast region resume \(store.path) sa --format json --wait 1h")
         // The advice of doctor is the same, and does not lead back to the refusal.
         let paused = try #require(try findings(store, "region sa").first)
-        #expect(paused.action.contains("call resume(_:)"), "\(paused)")
         #expect(paused.action.hasSuffix("holdfast region resume \(store.path) sa --wait 1h"), "\(paused)")
         let waiting = Tool.process(next.split(separator: " ").dropFirst().map(String.init))
         (waiting.standardOutput, waiting.standardError) = (Pipe(), Pipe())
@@ -112,22 +111,6 @@ import Testing
         waiting.waitUntilExit()
         #expect(waiting.terminationStatus == 0)
         #expect(try store.statistics("sa")["paused"] as? Bool == false)
-    }
-
-    @Test("the methods that the advice names exist") func methods() throws {
-        let sources = Tool.source("Sources/Holdfast")
-        let files = try FileManager.default.contentsOfDirectory(at: sources, includingPropertiesForKeys: nil)
-        let code = try files.filter { $0.lastPathComponent.hasPrefix("RegionFailoverController") }
-            .map { try String(contentsOf: $0, encoding: .utf8) }.joined()
-        for (verb, method) in Advice.methods {
-            let parts = method.split(separator: "(")
-            let labels = parts[1].dropLast().split(separator: ":").map { label in
-                #"\#(label)( [a-z]\w*)?: [^,)]+"#
-            }
-            let declaration = #"public func \#(parts[0])\(\s*"# + labels.joined(separator: #",\s*"#) + #",?\s*\)"#
-            #expect(code.contains(try Regex(declaration)), "\(verb): \(method)")
-            #expect(try Tool.run(["help"] + verb.split(separator: " ").map(String.init)).status == 0, "\(verb)")
-        }
     }
 
     // MARK: Access

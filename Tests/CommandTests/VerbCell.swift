@@ -29,7 +29,11 @@ struct VerbCell {
         defer { try? FileManager.default.removeItem(atPath: directory) }
         var service: Service?
         switch state.making {
-        case .files: try FileManager.default.copyItem(atPath: original, toPath: store)
+        case .files: try copyStore(original, to: store)
+        case .inUse where use.kind == .changes:
+            // The service that fills a store has a clock that stands still, and the results depend on the time.
+            try copyStore(equal, to: store)
+            service = try Service(opening: store)
         case .inUse: service = try Service(store)
         case .onFullDisk: break
         }

@@ -75,6 +75,7 @@ struct VerbUse: Sendable {
 extension VerbUse {
     private static func changes(
         _ command: String,
+        needsClosed: Bool = false,
         needsRoom: Bool = false,
         input: String? = nil,
         _ effect: @escaping Effect
@@ -82,7 +83,7 @@ extension VerbUse {
         Self(
             command: command + noWait,
             kind: .changes,
-            needsClosed: true,
+            needsClosed: needsClosed,
             needsRoom: needsRoom,
             input: input,
             effect: effect
@@ -101,8 +102,8 @@ extension VerbUse {
         },
         changes("drain STORE --region ap --max 2") { $0.removeEntries(4...5, of: "ap") },
         changes("replay STORE --region ap --once --exec cat") { $0.removeEntries(4...21, of: "ap") },
-        changes("compact STORE --in-place --yes", needsRoom: true) { _ in },
-        changes("upgrade STORE --yes") { _ in },
+        changes("compact STORE --in-place --yes", needsClosed: true, needsRoom: true) { _ in },
+        changes("upgrade STORE --yes", needsClosed: true) { _ in },
         changes("clock accept STORE") { _ in },
     ]
 

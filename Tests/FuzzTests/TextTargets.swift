@@ -16,7 +16,7 @@ import TestSupport
 
 /// The decoders of text: JSON, the lines of `append`, scenarios, and dumps.
 enum TextTargets {
-    static let all: [FuzzTarget] = [json, line, posted, input, scenario, load]
+    static let all: [FuzzTarget] = [json, line, request, posted, input, scenario, load]
 
     /// The lines of a text file of the tests.
     private static func lines(_ path: String) throws -> [[UInt8]] {
@@ -41,6 +41,28 @@ enum TextTargets {
                 throw Broken("it prints to something else")
             }
             _ = (value.members, value.unsignedValue, value.signedValue)
+            return true
+        }
+    )
+
+    private static let request = FuzzTarget(
+        name: "request",
+        allowance: 1 << 20,
+        seeds: {
+            [
+                #"pause {"region":"eu","reason":"moved","untilMs":5}"#,
+                #"append {"regions":["eu"]}\#n{"key":"k","value":"v"}\#n{"keyHex":"ff","kind":"delete"}"#,
+                #"ok {"region":"eu"}\#n{"position":1,"enqueuedAtMs":2,"origin":"us","incarnation":0,"sequence":1,"key":"k","value":""}"#,
+            ].map { Array($0.utf8) }
+        },
+        mutate: { mutator, corpus in mutator.isOne(of: 2) ? mutator.mutateText(corpus) : mutator.mutate(corpus) },
+        decode: { input in
+            guard let message = try? ControlMessage(decoding: input[...]) else { return false }
+            let bytes = message.encoded()
+            guard try ControlMessage(decoding: bytes.dropFirst(4)).encoded() == bytes else {
+                throw Broken("it encodes to something else")
+            }
+            _ = try? FailoverOutcome(message)
             return true
         }
     )

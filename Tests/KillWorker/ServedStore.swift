@@ -17,23 +17,30 @@ enum ServedStore {
 
     /// Creates a store, works with it, prints a line, and closes the store when the standard input ends.
     ///
-    /// `work`: `none`, or `all` for a change of every kind; most of them are then in the store's journal.
+    /// `work`: `none`, or `all` for a change of every kind; most of them are then in the store's journal. With `open`, the
+    /// store exists, and has the system's time.
     static func run(_ path: String, _ work: String) async throws {
         var options = StoreOptions(logger: .silent)
         options.transactionsBeforeJournal = 0
         // Readers are faster with a small journal, and it needs a checkpoint soon.
         options.journalFileBytes = 64 << 10
-        let controller = try await RegionFailoverController.create(
-            at: path,
-            configuration: FailoverConfiguration(local: "us", regions: ["us", "eu", "ap", "sa"]),
-            options: options,
-            time: StoppedClock()
-        )
+        let configuration = FailoverConfiguration(local: "us", regions: ["us", "eu", "ap", "sa"])
+        let controller: RegionFailoverController =
+            work == "open"
+            ? try await .open(at: path, options: options)
+            : try await .create(at: path, configuration: configuration, options: options, time: StoppedClock())
         if work == "all" { try await self.work(controller) }
         print("ready")
         fflush(nil)
-        if let point = readLine() { try await end(controller, at: point) }
+        if let point = await line() { try await end(controller, at: point) }
         await controller.close()
+    }
+
+    /// Reads a line on a thread of its own, since the clients of the socket need the others.
+    private static func line() async -> String? {
+        await withCheckedContinuation { waiting in
+            try? startThread(name: "input") { waiting.resume(returning: readLine()) }
+        }
     }
 
     private static func work(_ controller: RegionFailoverController) async throws {

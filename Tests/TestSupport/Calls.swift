@@ -1,3 +1,4 @@
+import Foundation
 package import ReplayStore
 
 /// The code of the error that `body` throws; nil when it throws none.
@@ -33,5 +34,12 @@ package func until(
         }
         try await step()
         await Task.yield()
+    }
+}
+
+/// Runs blocking code on a thread of its own: a service in this process needs the threads that run tasks.
+package func beside<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
+    try await withCheckedThrowingContinuation { waiting in
+        Thread.detachNewThread { waiting.resume(with: Result(catching: body)) }
     }
 }

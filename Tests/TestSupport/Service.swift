@@ -14,8 +14,13 @@ public final class Service {
     ///   - path: The store's directory, which does not exist yet.
     ///   - isNew: Whether the service leaves the store as it was created.
     /// - Throws: If the service cannot create the store.
-    public init(_ path: String, isNew: Bool = false) throws {
-        process = Tool.process(["serve", path, isNew ? "none" : "all"], program: Tool.path("KillWorker"))
+    public convenience init(_ path: String, isNew: Bool = false) throws { try self.init(path, isNew ? "none" : "all") }
+
+    /// Starts a service that opens an existing store.
+    public convenience init(opening path: String) throws { try self.init(path, "open") }
+
+    private init(_ path: String, _ work: String) throws {
+        process = Tool.process(["serve", path, work], program: Tool.path("KillWorker"))
         let output = Pipe()
         process.standardInput = input
         process.standardOutput = output

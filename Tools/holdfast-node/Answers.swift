@@ -41,16 +41,6 @@ extension BadRequest {
     }
 }
 
-extension AppendReceipt {
-    var json: JSON {
-        .object([
-            ("region", .string(region.rawValue)), ("accepted", .unsigned(UInt64(accepted))),
-            ("first", .unsigned(first)),
-            ("duplicates", .array(duplicates.map { .unsigned(UInt64($0)) })), ("dropped", .unsigned(dropped)),
-        ])
-    }
-}
-
 extension AcknowledgeReceipt {
     var json: JSON {
         .object([

@@ -1,6 +1,5 @@
 #if Etcd
 import Holdfast
-import Logging
 import RaftApply
 import Synchronization
 
@@ -11,18 +10,18 @@ final class Failovers: Sendable {
     enum Reason: String, CaseIterable {
         /// This replica led, and replaced a silent primary.
         case automatic
-        /// A client has sent `POST /fail`.
+        /// A client has asked for a failover.
         case demanded
-        /// A client has sent `POST /switchover`.
+        /// A client has asked for a switchover.
         case switchover
     }
 
     private let counts = Mutex<[Reason: UInt64]>([:])
 
-    /// Counts and logs a change that a client has asked for.
-    func add(_ reason: Reason, _ promotion: Promotion, by caller: String, _ logger: Logger) {
-        counts.withLock { $0[reason, default: 0] += 1 }
-        for event in promotion.events { logger.lead(event, by: caller) }
+    /// Counts a change that a client has asked for.
+    func count(_ promotion: Promotion) {
+        let isSwitchover = promotion.events.contains { if case .switchedOver = $0.kind { true } else { false } }
+        counts.withLock { $0[isSwitchover ? .switchover : .demanded, default: 0] += 1 }
     }
 
     func count(_ reason: Reason, of replica: Replica) -> UInt64 {

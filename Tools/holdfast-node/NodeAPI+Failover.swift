@@ -1,6 +1,7 @@
 #if Etcd
 import Holdfast
 import Hummingbird
+import Logging
 import RaftApply
 import TextFormats
 
@@ -17,7 +18,7 @@ extension NodeAPI {
         guard let successor = try query["to"].map(regionName) else {
             guard !force else { throw BadRequest("'force' needs 'to', the region that leads then.") }
             do throws(HoldfastError) {
-                return await failedOver(try await controller.demoteAndPromote(failed, ifEpoch: epoch), by: caller)
+                return await lead(try await controller.demoteAndPromote(failed, ifEpoch: epoch), by: caller)
             } catch {
                 guard error.code == .noSecondaryAvailable, let next = try? await plan(.local).members?["next"] else {
                     throw error
@@ -26,20 +27,17 @@ extension NodeAPI {
                 return .json(.object([("error", .object(error.members + [("next", next)]))]), error.httpStatus)
             }
         }
-        return await failedOver(
+        return await lead(
             try await controller.demoteAndPromote(failed, to: successor, force: force, ifEpoch: epoch),
             by: caller
         )
     }
 
-    private func failedOver(_ promotion: Promotion, by caller: String) async -> Response {
-        failovers.add(.demanded, promotion, by: caller, replica.options.logger)
-        return await lead(promotion)
-    }
-
-    /// The result of a change of the acting primary, with what the new one lacks.
-    func lead(_ promotion: Promotion) async -> Response {
-        .json(
+    /// Counts and logs a change of the acting primary, and returns it with what the new one lacks.
+    func lead(_ promotion: Promotion, by caller: String) async -> Response {
+        failovers.count(promotion)
+        for event in promotion.events { replica.options.logger.lead(event, by: caller) }
+        return .json(
             .object([
                 ("epoch", .unsigned(promotion.epoch)), ("actingPrimary", .string(promotion.promoted.rawValue)),
                 ("events", .array(promotion.events.map(\.json))),

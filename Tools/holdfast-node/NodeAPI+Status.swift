@@ -24,7 +24,7 @@ extension NodeAPI {
                     queue.members(status) + [
                         ("oldestMs", .integer(queue.oldestMilliseconds(at: replica.stateMachine.time))),
                         ("needsResync", .bool(queue.needsResync)), ("pauseReason", .string(queue.pauseReason)),
-                        ("replay", settings.json(queue.region)),
+                        ("replay", settings.members(queue.region).json),
                         ("hasAddress", sends.map { .bool($0[queue.region.rawValue] != nil) } ?? .null),
                         ("delivery", sends?[queue.region.rawValue] ?? .null),
                     ]

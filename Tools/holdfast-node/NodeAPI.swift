@@ -87,7 +87,7 @@ struct NodeAPI: Sendable {
             return .lines(entries.map { $0.json(region, .base64) })
         case "/replay":
             let region = try query.region()
-            return .json(try await controller.replaySettings(for: region, try query.consistency()).json(region))
+            return .json(try await controller.replaySettings(for: region, try query.consistency()).members(region).json)
         case "/dlq": return .lines(try await DeadLetterRequest(controller, query).list(query))
         case _ where path.hasPrefix(HTTPSnapshots.path): return try snapshots.response(path)
         default: throw BadRequest("There is no GET \(path). See the guide 'Run on etcd'.")
@@ -174,9 +174,7 @@ struct NodeAPI: Sendable {
         case "/heartbeat": return lead(try await controller.heartbeat(try query.region()))
         case "/fail": return try await fail(query, ifEpoch: epoch, by: caller)
         case "/switchover":
-            let promotion = try await controller.switchover(to: try query.region(), ifEpoch: epoch)
-            failovers.add(.switchover, promotion, by: caller, replica.options.logger)
-            return await lead(promotion)
+            return await lead(try await controller.switchover(to: try query.region(), ifEpoch: epoch), by: caller)
         case "/readmit":
             return lead(
                 try await controller.readmit(
@@ -206,7 +204,7 @@ struct NodeAPI: Sendable {
     private func setReplay(_ region: RegionID, _ body: [UInt8]) async throws -> JSON {
         let settings = try await controller.replaySettings(for: region).changed(by: body)
         try await controller.setReplaySettings(settings, for: region)
-        return settings.json(region)
+        return settings.members(region).json
     }
 
     /// The events, and the acting primary as far as this replica has applied the log.

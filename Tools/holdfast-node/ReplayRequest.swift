@@ -9,21 +9,6 @@ extension ReplaySettings {
     ]
     private static let dayMilliseconds: UInt64 = 86_400_000
 
-    /// The settings, with the same names as in the output of `holdfast region replay`.
-    func json(_ region: RegionID) -> JSON {
-        .object([
-            ("region", .string(region.rawValue)), ("batchEntries", .unsigned(UInt64(batchEntriesMax))),
-            ("batchBytes", .unsigned(UInt64(batchBytesMax))),
-            ("rate", entriesPerSecondMax.map { .unsigned(UInt64($0)) } ?? .null),
-            ("bytesRate", bytesPerSecondMax.map { .unsigned($0) } ?? .null),
-            ("timeoutMs", .unsigned(UInt64(timeoutMilliseconds))),
-            ("attemptsMax", attemptsMax.map { .unsigned(UInt64($0)) } ?? .null),
-            ("exhausted", .string(exhaustion.name)),
-            ("backoffBaseMs", .unsigned(UInt64(backoffBaseMilliseconds))),
-            ("backoffMaxMs", .unsigned(UInt64(backoffMaxMilliseconds))),
-        ])
-    }
-
     /// The settings with the changes that a request's body names; null removes a limit.
     func changed(by body: [UInt8]) throws -> Self {
         let members = try BodyMembers(body, known: Self.known)

@@ -156,6 +156,7 @@ struct Run: AsyncParsableCommand {
             try await withThrowingTaskGroup { group in
                 group.addTask { try await replica.run() }
                 group.addTask { try await api.run(on: loop) }
+                group.addTask { await api.controller.listen { api.failovers.count($0) } }
                 group.addTask { try await ownName.keep() }
                 group.addTask { try await endpoint.credentials.follow(logger) }
                 for try await _ in group {}

@@ -25,7 +25,9 @@ struct HoldfastBench {
             return
         }
         do {
-            if let counts = options.counts {
+            if let served = options.served {
+                try await Serving.run(served)
+            } else if let counts = options.counts {
                 try await count(options, works, counts)
             } else {
                 try await measure(options, works)

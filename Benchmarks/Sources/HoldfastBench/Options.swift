@@ -15,6 +15,8 @@ struct Options: Sendable {
     var counts: String?
     /// Whether to accept the counts of this run.
     var accepts = false
+    /// The store that is kept open for the clients of its socket; nil if the work is measured here.
+    var served: String?
     var wantsHelp = false
     var wantsList = false
 
@@ -72,6 +74,7 @@ struct Options: Sendable {
                 guard let number = UInt64(text) else { throw BenchError("--seed takes a number, not '\(text)'") }
                 seed = number
             case "--directory": directory = try value()
+            case "--serve": served = try value()
             case "--json": json = try value()
             case "--counts": counts = try value()
             case "--accept": accepts = true

@@ -34,6 +34,10 @@ extension FailoverCommand {
             return .acknowledged(try transaction.acknowledge(region, through: through, of: batch, now: now))
         case .drain(let region, let max):
             return .drained(try transaction.drain(region, max: Int(max), bytesMax: Self.drainBytesMax, now: now))
+        case .take(let region, let place):
+            try transaction.checkQueue(place.queue, of: region)
+            return .acknowledged(try transaction.drain(region, through: place.position, now: now))
+        case .dropExcess(let region): return .count(try transaction.dropExcess(of: region, now: now), isLast: true)
         case .setLimits(let region, let limits): try transaction.setLimits([region: limits])
         case .setTotalLimits(let limits): try transaction.setTotalLimits(limits)
         case .setReplaySettings(let region, let settings): try transaction.setReplaySettings(settings, of: region)

@@ -28,6 +28,10 @@ package enum FailoverCommand: Sendable, Hashable {
     /// `batch`: The batch that was sent; nil if the caller names only a position.
     case acknowledge(RegionID, through: UInt64, batch: SentBatch?, ifEpoch: UInt64?)
     case drain(RegionID, max: UInt32)
+    /// Removes the entries up to a place, which the caller has stored elsewhere; from ``choosingVersion`` on.
+    case take(RegionID, through: QueuePlace)
+    /// Drops at once what the next append would drop; from ``choosingVersion`` on.
+    case dropExcess(RegionID)
     case setLimits(RegionID, QueueLimits)
     case setTotalLimits(TotalLimits)
     case setReplaySettings(RegionID, ReplaySettings)

@@ -69,6 +69,7 @@ public final class Replica: Sendable {
     let clock: LogClock
     let applied: AppliedSignal
     let proposals: ProposalTable
+    let board = ReplayBoard()
     let growth = Lock(LogGrowth())
     /// When this member last heard from each region, by its own clock.
     let heard = Lock<[RegionID: Int64]>([:])

@@ -15,7 +15,7 @@ extension FailoverCommand {
         case configure = 16
         case heartbeat, observe, demoteAndPromote, switchover, readmit, pause, resume, clearResync, append, acknowledge
         case drain, setLimits, setTotalLimits, setReplaySettings, park, retryDead, dropDead, raiseVersion, setAttempts
-        case replacePrimary
+        case replacePrimary, take, dropExcess
     }
 
     /// Whether commands of this kind queue writes.
@@ -46,6 +46,8 @@ extension FailoverCommand {
             case .raiseVersion: .raiseVersion
             case .setAttempts: .setAttempts
             case .replacePrimary: .replacePrimary
+            case .take: .take
+            case .dropExcess: .dropExcess
             }
         return kind.rawValue
     }
@@ -61,7 +63,7 @@ extension FailoverCommand {
             bytes.append(optional: limits) { $0.append(field: Self.encoded($1)) }
             bytes.append(force ? 1 : 0)
             bytes.append(epoch: ifEpoch)
-        case .heartbeat(let region), .clearResync(let region): bytes.append(region: region)
+        case .heartbeat(let region), .clearResync(let region), .dropExcess(let region): bytes.append(region: region)
         case .observe(let silences):
             bytes.append(bigEndian: UInt16(silences.count))
             for silence in silences {
@@ -122,10 +124,12 @@ extension FailoverCommand {
             bytes.append(selection: selection)
             bytes.append(bigEndian: end)
         case .raiseVersion(let version): bytes.append(bigEndian: version)
+        case .take(let region, let place):
+            bytes.append(region: region)
+            bytes.append(place: place)
         case .setAttempts(let region, let place, let attempts):
             bytes.append(region: region)
-            bytes.append(bigEndian: place.queue)
-            bytes.append(bigEndian: place.position)
+            bytes.append(place: place)
             bytes.append(bigEndian: attempts)
         case .replacePrimary(let region, let successor, let force, let ifEpoch):
             bytes.append(region: region)
@@ -192,10 +196,10 @@ extension FailoverCommand {
             if kind == .retryDead { return .retryDead(region, selection, below: end) }
             return .dropDead(region, selection, below: end)
         case .raiseVersion: return .raiseVersion(try reader.number(UInt32.self, "version"))
+        case .take: return .take(try reader.region("region"), through: try reader.place())
+        case .dropExcess: return .dropExcess(try reader.region("region"))
         case .setAttempts:
-            let region = try reader.region("region")
-            let queue = try reader.number(UInt32.self, "queue")
-            let place = QueuePlace(queue: queue, position: try reader.number(UInt64.self, "position"))
+            let (region, place) = (try reader.region("region"), try reader.place())
             return .setAttempts(region, at: place, try reader.number(UInt32.self, "attempts"))
         case .replacePrimary:
             let region = try reader.region("region")
@@ -294,6 +298,11 @@ extension [UInt8] {
 
     mutating func append(epoch: UInt64?) { append(optional: epoch) { $0.append(bigEndian: $1) } }
 
+    mutating func append(place: FailoverCommand.QueuePlace) {
+        append(bigEndian: place.queue)
+        append(bigEndian: place.position)
+    }
+
     mutating func append(selection: DeadLetterSelection) {
         switch selection {
         case .all: append(0)
@@ -325,6 +334,13 @@ extension ByteReader {
 
     mutating func epoch() throws(FormatError) -> UInt64? {
         try flag("epoch") ? try number(UInt64.self, "epoch") : nil
+    }
+
+    mutating func place() throws(FormatError) -> FailoverCommand.QueuePlace {
+        FailoverCommand.QueuePlace(
+            queue: try number(UInt32.self, "queue"),
+            position: try number(UInt64.self, "position")
+        )
     }
 
     mutating func selection() throws(FormatError) -> DeadLetterSelection {

@@ -7,6 +7,8 @@ package enum DataFile {
     package static let name = "data.mdb"
     /// The file beside the data file that reserves disk space for acknowledgements.
     package static let reserveName = "reserve"
+    /// The socket on which a service takes commands.
+    package static let socketName = "control.sock"
     /// The file that a compaction in place writes, before it replaces the data file.
     package static let compactName = "data.mdb.compact"
 

@@ -1,7 +1,7 @@
 package import RegionFailover
 internal import ReplayFormat
 
-extension ReplayStore {
+extension StoreReading {
     /// The positions of the selected dead letters whose key has a newer write in the queue.
     ///
     /// If they are queued again, the region gets them after the newer writes. This reads the whole queue, in short

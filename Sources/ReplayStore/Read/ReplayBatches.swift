@@ -23,7 +23,8 @@ public struct ReplayBatch: Sendable {
     package let queue: UInt32
     /// Entries that had been dropped or lost before the batch was read.
     package let gone: UInt64
-    let store: ReplayStore
+    /// Nil for a batch that the tool has got from a service.
+    let store: ReplayStore?
     let claim: UInt64
     package let now: @Sendable () -> Timestamp
 
@@ -31,7 +32,7 @@ public struct ReplayBatch: Sendable {
         region: RegionID,
         attempt: Int,
         head: ReplayStore.Head,
-        store: ReplayStore,
+        store: ReplayStore?,
         claim: UInt64,
         now: @escaping @Sendable () -> Timestamp
     ) {
@@ -40,25 +41,10 @@ public struct ReplayBatch: Sendable {
         self.attempt = attempt
         queue = head.queue
         gone = head.gone
-        epoch = store.epoch
+        epoch = store?.epoch ?? head.epoch
         self.store = store
         self.claim = claim
         self.now = now
-    }
-
-    /// Takes the batch's entries out of the queue, and counts them as drained.
-    ///
-    /// Call it after you have stored the entries elsewhere. On return the removal is durable. If it throws, all entries
-    /// are still queued.
-    ///
-    /// - Throws: As ``acknowledge()``.
-    package func drain() async throws(HoldfastError) -> AcknowledgeReceipt {
-        try store.checkClaim(region, claim)
-        let (region, queue, through, now) = (region, queue, through, now)
-        return try await store.transact(isShort: true) { (transaction) throws(HoldfastError) in
-            try transaction.checkQueue(queue, of: region)
-            return try transaction.drain(region, through: through, now: now())
-        }
     }
 
     /// Confirms that the region has received every entry of the batch, and removes them from the queue.
@@ -72,6 +58,7 @@ public struct ReplayBatch: Sendable {
     /// - Complexity: One transaction with one sync, shared with all calls of the same time.
     @discardableResult
     public func acknowledge() async throws(HoldfastError) -> AcknowledgeReceipt {
+        guard let store else { throw CallCollector.closed }
         try store.checkClaim(region, claim)
         let (region, through, sent, now) = (region, through, sent, now)
         return try await store.transact(isShort: true) { (transaction) throws(HoldfastError) in
@@ -218,12 +205,16 @@ extension ReplayStore {
     /// The entries from the cursor on.
     package struct Head: Sendable {
         package var queue: UInt32
-        var gone: UInt64
+        package var gone: UInt64
         package var entries = QueueEntries()
+        /// The fencing epoch, for entries that another process has read.
+        package var epoch: UInt64 = 0
         /// Whether the next block is damaged, so that the writer must skip it before more can be read.
         var isDamaged = false
         /// Whether all blocks that were needed could be used; if not, entries are missing.
         var isLoaded = true
+
+        package init(queue: UInt32, gone: UInt64) { (self.queue, self.gone) = (queue, gone) }
     }
 
     package func readHead(

@@ -69,13 +69,6 @@ extension ReplayStore {
             throw HoldfastError(error)
         }
     }
-
-    /// The statistics of every queue, in the byte order of the regions' names.
-    package func statistics() async throws(HoldfastError) -> [QueueStatistics] {
-        try await read { (view) throws(HoldfastError) in
-            try view.regionRows().map { QueueStatistics($0.0, $0.1) }
-        }
-    }
 }
 
 extension StoreView {

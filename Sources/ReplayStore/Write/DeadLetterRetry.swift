@@ -71,23 +71,6 @@ struct DeadLetterRetry: Sendable {
 }
 
 extension ReplayStore {
-    /// A region's dead letters from a position on, in order, at most `limit` of them.
-    package func deadLetters(
-        of region: RegionID,
-        from position: UInt64,
-        limit: Int
-    ) async throws(HoldfastError) -> [DeadLetter] {
-        try await read { (view) throws(HoldfastError) in
-            var letters: [DeadLetter] = []
-            try view.deadLetters(of: region, from: position) { (letter) throws(HoldfastError) in
-                guard letters.count < limit else { return false }
-                letters.append(letter)
-                return true
-            }
-            return letters
-        }
-    }
-
     /// Queues dead letters again, as many as fit into one transaction.
     ///
     /// It takes only those before the position `end`. They get new positions at the end of their queue, and are not

@@ -46,7 +46,7 @@ extension StoreTransaction {
     }
 
     /// Removes all entries up to `position`, which the caller has stored elsewhere.
-    mutating func drain(
+    package mutating func drain(
         _ region: RegionID,
         through position: UInt64,
         now: Timestamp
@@ -54,6 +54,7 @@ extension StoreTransaction {
         let queue = try queue(region)
         try storeSingles(queue)
         let before = queue.row
+        try checkQueued(position, queue, "Nothing was removed.")
         var events: [FailoverEvent] = []
         if position >= before.headPosition {
             events = try moveHead(of: queue, .to(position + 1), as: .drained, now: now)

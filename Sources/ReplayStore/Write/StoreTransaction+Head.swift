@@ -36,6 +36,21 @@ package struct SentBatch: Sendable, Hashable {
 }
 
 extension StoreTransaction {
+    /// Throws `positionOutOfRange` unless an entry was queued at `position`; `result` ends the message.
+    func checkQueued(_ position: UInt64, _ queue: QueueState, _ result: String) throws(HoldfastError) {
+        let last = queue.row.nextPosition - 1
+        guard position > last else { return }
+        var error = HoldfastError(
+            code: .positionOutOfRange,
+            message:
+                "Nothing has been queued for region '\(queue.region)' at position \(position) yet: the last position "
+                + "is \(last). \(result)",
+            region: queue.region
+        )
+        error.count = last
+        throw error
+    }
+
     /// Removes all entries up to `position`, which the region has received.
     package mutating func acknowledge(
         _ region: RegionID,
@@ -47,17 +62,7 @@ extension StoreTransaction {
         let queue = try queue(region)
         try storeSingles(queue)
         let before = queue.row
-        guard position < before.nextPosition else {
-            var error = HoldfastError(
-                code: .positionOutOfRange,
-                message:
-                    "Nothing has been queued for region '\(region)' at position \(position) yet: the last position "
-                    + "is \(before.nextPosition - 1). Nothing was acknowledged.",
-                region: region
-            )
-            error.count = before.nextPosition - 1
-            throw error
-        }
+        try checkQueued(position, queue, "Nothing was acknowledged.")
         var events: [FailoverEvent] = []
         if position >= before.headPosition {
             events += try moveHead(of: queue, .to(position + 1), as: .acknowledged, now: now)

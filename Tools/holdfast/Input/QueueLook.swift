@@ -1,5 +1,6 @@
 import Holdfast
 import Platform
+import TextFormats
 
 /// The state of all queues of a store, read in one transaction.
 struct QueueLook: Sendable {
@@ -17,6 +18,9 @@ struct QueueLook: Sendable {
     /// The position of the first block at or after the recorded end of a queue, for each region whose row is older than
     /// its queue.
     var beyond: [RegionID: UInt64] = [:]
+
+    /// The error of the last send, for each region to which the store's service cannot send.
+    var errors: [RegionID: String] = [:]
 
     /// The problems of a queue, as short labels.
     func marks(_ queue: QueueStatistics) -> [String] {
@@ -53,6 +57,17 @@ extension QueueLook {
                 try view.verifyDeadLetters(region, row)
             }
             return look
+        }
+    }
+
+    /// Adds what only the store's service knows; without an answer, the numbers from the files are still right.
+    mutating func askService(in directory: String) {
+        guard let client = try? ControlClient(in: directory, within: 500, store: { [store] in store }),
+            let health = try? client.ask(ControlMessage("health"), within: 500)
+        else { return }
+        for row in (try? health.members.required("regions", [Members].self)) ?? [] {
+            guard let region = try? row.required("region", RegionID.self) else { continue }
+            errors[region] = try? row.optional("lastError")
         }
     }
 

@@ -10,17 +10,15 @@ struct StoreArgument: ParsableArguments {
 
     var store: String { path.store }
 
-    /// Opens the store for writing, runs `body`, and closes the store even if `body` throws.
-    func withController<Result>(_ body: (RegionFailoverController) async throws -> Result) async throws -> Result {
-        let controller = try await WaitOption.open(store) { [store] () throws(HoldfastError) in
-            try WaitOption.reserve(store)
-        }
+    /// Runs `body` with the store's service, or with the store itself, which is closed even if `body` throws.
+    func withStore<Result>(_ body: (StoreAccess) async throws -> Result) async throws -> Result {
+        let access = try await StoreAccess(path.given)
         do {
-            let result = try await body(controller)
-            await controller.close()
+            let result = try await body(access)
+            await access.close()
             return result
         } catch {
-            await controller.close()
+            await access.close()
             // Errors of the failover machine have no path; add it, because the advice names the store.
             throw (error as? HoldfastError)?.at(store) ?? error
         }
@@ -39,16 +37,23 @@ struct StoreArgument: ParsableArguments {
 
 /// The store argument of the other verbs, which never wait for another process.
 struct StorePath: ParsableArguments {
-    @Argument(help: "The store's directory.", completion: .directory)
-    var store: String
+    @Argument(help: ArgumentHelp("The store's directory.", valueName: "store"), completion: .directory)
+    var given: String
 
-    func validate() throws { try checkPath(store) }
+    /// The directory with the store's files, which is below the given one for a replica.
+    var store: String { StoreLocation(given).store }
+
+    func validate() throws { try checkPath(given) }
 }
 
 extension StoreOptions {
     /// The options for the tool: the library logs nothing, because the tool prints errors itself and `doctor` reports
-    /// the rest.
-    static var tool: Self { Self(logger: .silent) }
+    /// the rest. The tool does not listen, because it has a store open only briefly.
+    static var tool: Self {
+        var options = Self(logger: .silent)
+        options.listens = false
+        return options
+    }
 }
 
 struct EpochOption: ParsableArguments {

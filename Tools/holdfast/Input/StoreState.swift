@@ -1,7 +1,7 @@
 import Holdfast
 
 /// The settings, the failover state and the queues of a store, as of one commit.
-struct StoreState {
+struct StoreState: Sendable {
     let superblock: Superblock
     let machine: FailoverMachine.Snapshot
     let queues: [QueueStatistics]
@@ -20,6 +20,9 @@ struct StoreState {
         guard let region, !queues.contains(where: { $0.region == region }) else { return }
         throw .unknownRegion(region).at(path)
     }
+
+    /// What a failover would do now.
+    func plan() throws(FailoverError) -> FailoverPlan { try FailoverMachine(restoring: machine).plan(queues, now: now) }
 
     var regions: [(status: RegionStatus, queue: QueueStatistics)] {
         machine.regions.compactMap { status in

@@ -16,44 +16,20 @@ struct WaitOption: ParsableArguments {
     var wait: LengthOfTime?
 
     /// The value of `--wait`, global because some verbs lock the store in code without access to the option.
-    private static let milliseconds = Atomic<UInt64>(5000)
+    private static let given = Atomic<UInt64>(5000)
 
     func validate() throws {
-        if let wait { Self.milliseconds.store(wait.milliseconds, ordering: .relaxed) }
+        if let wait { Self.given.store(wait.milliseconds, ordering: .relaxed) }
     }
 
-    static var isOn: Bool { milliseconds.load(ordering: .relaxed) > 0 }
-
-    /// Opens the store at `path`; if another process has it open, calls `reserve` to wait for it, then opens it.
-    static func open(
-        _ path: String,
-        reserve: @escaping @Sendable () throws(HoldfastError) -> Void
-    ) async throws(HoldfastError) -> RegionFailoverController {
-        do throws(HoldfastError) {
-            return try await RegionFailoverController.open(at: path, options: .tool)
-        } catch {
-            guard error.code == .inUse, isOn else { throw error }
-        }
-        let waited = await withCheckedContinuation {
-            (waiting: CheckedContinuation<Result<Void, HoldfastError>, Never>) in
-            // Wait on a separate thread: the few threads that run tasks must not be blocked.
-            do throws(SystemError) {
-                try startThread(name: "holdfast-wait") {
-                    waiting.resume(returning: Result { () throws(HoldfastError) in try reserve() })
-                }
-            } catch {
-                waiting.resume(returning: .failure(HoldfastError(error)))
-            }
-        }
-        try waited.get()
-        return try await RegionFailoverController.open(at: path, options: .tool)
-    }
+    static var milliseconds: Int64 { Int64(clamping: given.load(ordering: .relaxed)) }
+    static var isOn: Bool { milliseconds > 0 }
 
     /// How long to wait for another process that has `store` open.
     ///
     /// After a while a message on standard error names that process.
     static func patience(with store: String) -> Patience {
-        Patience(milliseconds: milliseconds.load(ordering: .relaxed)) {
+        Patience(milliseconds: UInt64(milliseconds)) {
             guard HoldfastTool.takesText else { return }
             let user = try? DirectoryLock.user(of: store)
             let who =
@@ -65,11 +41,17 @@ struct WaitOption: ParsableArguments {
 
     /// Waits until no other process has `store` open, then reserves it for this process; throws after the time of
     /// `--wait`.
-    static func reserve(_ store: String) throws(HoldfastError) {
-        // While the verb waits, it has not changed anything, so a signal may end the process at once.
-        let reserved = System.endingBySignals {
-            Result { () throws(HoldfastError) in try StoreReservation.make(store, patience(with: store)) }
+    ///
+    /// `endsBySignals`: Whether a signal ends the process at once, since the verb has not changed anything yet.
+    /// `isOver`: Ends the wait early by returning true.
+    static func reserve(_ store: String, endsBySignals: Bool = true, until isOver: (() -> Bool)? = nil)
+        throws(HoldfastError)
+    {
+        var patience = patience(with: store)
+        patience.isOver = isOver
+        func wait() -> Result<Void, HoldfastError> {
+            Result { () throws(HoldfastError) in try StoreReservation.make(store, patience) }
         }
-        try reserved.get()
+        try (endsBySignals ? System.endingBySignals(wait) : wait()).get()
     }
 }

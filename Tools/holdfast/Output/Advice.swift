@@ -16,10 +16,10 @@ extension HoldfastError {
         case .tooLarge, .identityConflict: .damaged
         case .notFound: .notFound
         case .alreadyExists: .alreadyExists
-        case .ioFailed, .poisoned: .ioFailed
-        case .inUse, .alreadyOpen, .replayerActive: .inUse
+        case .ioFailed, .poisoned, .outcomeUnknown: .ioFailed
+        case .inUse, .alreadyOpen, .replayerActive, .overloaded, .logUnavailable, .closed: .inUse
         case .notPermitted: .notPermitted
-        case .formatTooNew: .formatTooNew
+        case .formatTooNew, .unknownCommand: .formatTooNew
         // The store is undamaged and refused the call: noSecondaryAvailable, illegalTransition, replayPending,
         // needsResync, staleEpoch, full, identityBelowFloor, positionOutOfRange, networkFileSystem, backup,
         // replicatedStore, and future codes.
@@ -53,7 +53,7 @@ extension HoldfastError {
         case .needsResync: region.map { "holdfast region clear-resync \(store) \($0)" }
         case .full, .replayPending, .positionOutOfRange: "holdfast queues \(store)"
         // This command waits until the process that has the store open has stopped.
-        case .inUse where Advice.methodOfVerb != nil: Advice.typed(without: "--wait") + " --wait 1h"
+        case .inUse where Advice.isChangingVerb: Advice.typed(without: "--wait") + " --wait 1h"
         case .backup: "holdfast restore \(store) --to \(Advice.beside(path, "-restored")) --yes"
         default: nil
         }
@@ -85,10 +85,14 @@ extension HoldfastError {
                 + (names.isEmpty ? ". Check its spelling." : ", whose regions are \(names.text).")
             if !names.isEmpty { more.append(("regions", names.json)) }
         case (.identityBelowFloor, _): message += Advice.floor(floor)
-        case (.inUse, _):
-            guard let method = Advice.methodOfVerb else { break }
+        case (.inUse, _)
+        where Advice.isChangingVerb
+            && text.parts.contains(where: { if case .owner = $0.meaning { true } else { false } }):
             message +=
-                " Or let it make the change: call \(method) there. Or use --wait 1h, and restart it meanwhile."
+                " This command works beside a service that listens on 'control.sock'. That process does not: it is "
+                + "another command, its version is too old, or its log says why. Use --wait 1h to wait for its end."
+        case (.inUse, let path?) where HoldfastTool.verb == "compact":
+            message += " So does 'holdfast compact \(shellQuoted(path)) --to \(Advice.beside(path, "-compact"))'."
         default: break
         }
         if let path, reason != .copy { message = Advice.naming(path, message) }
@@ -97,19 +101,9 @@ extension HoldfastError {
 }
 
 enum Advice {
-    /// The method with which a process changes its own store, for each verb that needs the store closed.
-    static let methods = [
-        "region fail": "demoteAndPromote(_:ifEpoch:)", "region switchover": "switchover(to:ifEpoch:)",
-        "region readmit": "readmit(_:maximumPending:force:ifEpoch:)", "region heartbeat": "heartbeat(_:)",
-        "region pause": "pause(_:reason:until:)", "region resume": "resume(_:)",
-        "region replay": "setReplaySettings(_:for:)", "region limits": "setLimits(_:for:)",
-        "region clear-resync": "clearResync(_:)", "dlq retry": "retryDeadLetters(_:_:)",
-        "dlq drop": "dropDeadLetters(_:_:)", "clock accept": "acceptClock()",
-    ]
-
-    /// The method for the verb on the command line; nil if it has none.
-    fileprivate static var methodOfVerb: String? {
-        methods[CommandLine.arguments.dropFirst().prefix(2).joined(separator: " ")]
+    /// Whether the verb on the command line gives its changes to a service that has the store open.
+    fileprivate static var isChangingVerb: Bool {
+        ["append", "ack", "drain", "replay", "region", "dlq", "clock"].contains(HoldfastTool.verb)
     }
 
     /// The command line as it was typed, without an option and its value.

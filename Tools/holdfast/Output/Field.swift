@@ -2,8 +2,7 @@ import Holdfast
 import TextFormats
 
 /// A value that a verb prints, in JSON or in a table.
-protocol FieldValue {
-    var json: JSON { get }
+protocol FieldValue: JSONValue {
     var text: String { get }
     /// Whether tables align the value to the right.
     static var isNumber: Bool { get }
@@ -15,62 +14,49 @@ extension FieldValue {
 }
 
 extension String: FieldValue {
-    var json: JSON { .string(self) }
     var text: String { self }
 }
 
-extension Bool: FieldValue {
-    var json: JSON { .bool(self) }
-}
+extension Bool: FieldValue {}
 
 extension UInt64: FieldValue {
-    var json: JSON { .unsigned(self) }
     // A list can have millions of numbers, and an interpolation takes several times as long.
     var text: String { String(self) }
     static var isNumber: Bool { true }
 }
 
 extension Int64: FieldValue {
-    var json: JSON { .integer(self) }
     static var isNumber: Bool { true }
 }
 
 extension Int: FieldValue {
-    var json: JSON { .integer(Int64(self)) }
     static var isNumber: Bool { true }
 }
 
 extension Double: FieldValue {
-    var json: JSON { .double(self) }
     static var isNumber: Bool { true }
 }
 
 extension RegionID: FieldValue {
-    var json: JSON { .string(rawValue) }
     var text: String { rawValue }
 }
 
 extension Timestamp: FieldValue {
-    var json: JSON { .integer(milliseconds) }
     var text: String { timeText(self) }
 }
 
 extension FailoverEvent: FieldValue {}
 
 extension Optional: FieldValue where Wrapped: FieldValue {
-    var json: JSON { map(\.json) ?? .null }
     var text: String { map(\.text) ?? "-" }
     static var isNumber: Bool { Wrapped.isNumber }
 }
 
 extension Array: FieldValue where Element: FieldValue {
-    var json: JSON { .array(map(\.json)) }
     var text: String { map(\.text).joined(separator: ", ") }
 }
 
-extension JSON: FieldValue {
-    var json: JSON { self }
-}
+extension JSON: FieldValue {}
 
 /// A named value that a verb prints: a member of a JSON object, and a line or a cell of a table.
 struct Field {

@@ -83,7 +83,7 @@ final class AppendCommits {
 
 /// How the batches are appended.
 struct AppendCall: Sendable {
-    var controller: RegionFailoverController
+    var store: StoreAccess
     var regions: [RegionID]
     var ifEpoch: UInt64?
     /// Whether acknowledgements are printed; set to false when the reader closes the pipe, while the appends continue.
@@ -95,10 +95,11 @@ struct AppendCall: Sendable {
     ) async throws -> (receipts: [AppendReceipt], isPipeClosed: Bool) {
         let places = batch.places
         do {
-            let receipts =
-                batch.new.isEmpty
-                ? try await controller.append(batch.known, to: regions, ifEpoch: ifEpoch)
-                : try await controller.append(new: batch.new, to: regions, ifEpoch: ifEpoch)
+            let members: Members = ["regions": regions, "epoch": ifEpoch]
+            let request = ControlMessage("append", members, batch.new.isEmpty ? .writes(batch.known) : .new(batch.new))
+            guard case .appended(let receipts) = try FailoverOutcome(try await store.answer(request)),
+                receipts.count == regions.count
+            else { throw FailoverOutcome.wrong }
             return (receipts, printsAcks ? try !print(receipts, through: batch.new.isEmpty ? nil : places.last) : false)
         } catch let error as Failure {
             var failure = error
@@ -113,8 +114,8 @@ struct AppendCall: Sendable {
             throw failure
         } catch let error as HoldfastError {
             // End the process at once, because the writer of the input may wait for this acknowledgement.
-            await controller.close()
-            HoldfastTool.end(with: named(error, places, areNew: !batch.new.isEmpty))
+            await store.close()
+            HoldfastTool.end(with: named(error.at(StoreLocation(store.path).store), places, areNew: !batch.new.isEmpty))
         }
     }
 
@@ -129,9 +130,15 @@ struct AppendCall: Sendable {
             switch meaning {
             case .nothingQueued: "\(those) queued\(before)\(next)"
             case .place: ""
-            case .difference(let earlier): "It differs from \(places[earlier].name.lowercased())"
+            case .difference(let earlier) where places.indices.contains(earlier):
+                "It differs from \(places[earlier].name.lowercased())"
             default: words
             }
+        }
+        if error.code == .outcomeUnknown {
+            let those = first == last ? "\(first.name) is" : "\(Self.range(first, last)) are"
+            named.message += " \(those) either queued or not\(first.line > 1 ? "; the lines before are queued" : "")."
+            if areNew { named.message += " 'holdfast records --reverse' shows the newest entries." }
         }
         if let index = error.index, places.indices.contains(index) {
             named.message = "\(places[index].name): \(named.message.prefix(1).uppercased())\(named.message.dropFirst())"

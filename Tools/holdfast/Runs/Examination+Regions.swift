@@ -28,12 +28,14 @@ extension Examination {
     /// `verb`: The words of the command before the store's path; `rest`: those after it.
     private func advice(_ verb: String, _ rest: String, _ state: StoreState) -> String {
         let command = "holdfast \(verb) \(shellQuoted(store)) \(rest)"
+        if holder != nil, FileSystem.isSocket(StoreLocation(store).socket + "/" + DataFile.socketName) {
+            return "Run: \(command)"
+        }
         guard state.superblock.mode == .local else {
             return "This store belongs to a replica, so ask that: holdfast-node status --node URL"
         }
         guard holder != nil else { return "Run: \(command)" }
-        let method = Advice.methods[verb].map { "In the process that has the store open, call \($0). Or run" } ?? "Run"
-        return "\(method) this, and restart that process meanwhile: \(command) --wait 1h"
+        return "Run this, and restart the process that has the store open meanwhile: \(command) --wait 1h"
     }
 
     private mutating func lookAtLosses(_ status: RegionStatus, _ queue: QueueStatistics, _ state: StoreState) {

@@ -38,7 +38,9 @@ struct QueueWatch {
     private func look(_ state: inout State) {
         do throws(HoldfastError) {
             // Open the store each time, so that the numbers are current after a compaction or a restore, too.
-            let look = try QueueLook(at: store)
+            let place = StoreLocation(store)
+            var look = try QueueLook(at: place.store)
+            look.askService(in: place.socket)
             state.hasNews = state.failure != nil
             if state.failure != nil { state.note = nil }
             state.failure = nil
@@ -87,6 +89,7 @@ struct QueueWatch {
             fields += [
                 Field(json: "inPerSecond", rate?.incoming), Field(json: "outPerSecond", rate?.outgoing),
                 Field(json: "secondsToDrained", seconds),
+                Field(json: "lastError", sight.look.errors[queue.region]).unlessNull,
             ]
             return JSON.object(fields.members).line
         }
@@ -100,6 +103,7 @@ struct QueueWatch {
         ]
         if let use = queue.limitUse(at: now) { words.append("use=\(percentText(use))") }
         words.append("flags=\(marks.isEmpty ? "-" : marks.joined(separator: ","))")
+        if let error = sight.look.errors[queue.region] { words.append("error=\(printable(error.json.line))") }
         return words.joined(separator: " ")
     }
 
@@ -169,8 +173,9 @@ struct QueueWatch {
         let title = "\(printable(store))  \(primary), epoch \(look.epoch)  \(timeText(look.time))"
         try output.line(style.bold(title))
         // Besides the regions: the title, the names of the columns, the notes and the hint.
-        let shown = look.first(rows - 5)
-        var notes = state.note.map { [$0] } ?? []
+        let errors = look.errors.sorted { $0.key < $1.key }.prefix(max(1, rows / 4))
+        let shown = look.first(rows - 5 - errors.count)
+        var notes = (state.note.map { [$0] } ?? []) + errors.map { "\($0.key): the last send failed: \($0.value)" }
         if shown.count < look.queues.count { notes.insert("... and \(look.queues.count - shown.count) more", at: 0) }
         let printer = ListPrinter(.table, to: output, style: style)
         for queue in shown { try printer.row(fields(queue, sight)) }

@@ -1,23 +1,34 @@
 import Holdfast
+import HoldfastTesting
+import Logging
 import Platform
 
 /// The store of a replay, which is open during each operation and closed during long waits, so that other processes can
-/// use it.
+/// use it. While a service has the store open, the operations go to that service.
 ///
 /// Only one task changes the store. Other tasks read it with ``look()``, which needs no lock.
 final class ReplayTurns: ReplayQueues {
     private struct State: Sendable {
-        /// Stays valid while the store is closed, because it keeps its state in memory.
-        var controller: RegionFailoverController
+        /// Its time goes on while the store is closed.
+        var store: StoreAccess
         var isOpen = true
+        /// The epoch when the last batch was read.
+        var epoch: UInt64
+        /// When a heartbeat last left the region's state as it was.
+        var heardAt: Int64?
         /// When the store was last opened or closed.
         var since = System.monotonicNanoseconds
     }
 
     let signal = QueueSignal()
     let heartbeats = QueueSignal()
-    let path: String
+    let board = ReplayBoard()
     let region: RegionID
+    /// The regions and the silence of the store's configuration, when the replay began.
+    let regions: [RegionID]
+    let suspectAfterMilliseconds: Int64
+    /// The path on the command line.
+    private let given: String
     /// The lock of the process that sends to the region; nil where no lock file can be created, so the store must stay
     /// open during sends.
     private let sending: FileLock?
@@ -37,32 +48,38 @@ final class ReplayTurns: ReplayQueues {
     /// Opens the store at `path`, to send to a region.
     ///
     /// Waits while another process has the store.
-    static func open(_ path: String, _ region: RegionID) async throws -> ReplayTurns {
+    static func open(_ given: String, _ region: RegionID) async throws -> ReplayTurns {
+        let path = StoreLocation(given).store
         // Find an unknown region before waiting for the store.
         _ = try look(at: path, region)
-        let controller = try await open(path)
+        let store = try await open(given)
         do {
-            return ReplayTurns(path, region, try takeSending(path, region), controller)
+            let sending = try takeSending(path, region)
+            // This fails at once if the service sends to the region itself.
+            let epoch = store.isOwn ? nil : try await store.head(of: region, entriesMax: 0, bytesMax: 0).epoch
+            let machine = try await store.state().machine
+            return ReplayTurns(
+                region,
+                sending,
+                machine.configuration,
+                State(store: store, epoch: epoch ?? machine.epoch)
+            )
         } catch {
-            await controller.close()
-            throw error
+            await store.close()
+            throw (error as? HoldfastError)?.at(path) ?? error
         }
     }
 
-    private init(
-        _ path: String,
-        _ region: RegionID,
-        _ sending: FileLock?,
-        _ controller: RegionFailoverController
-    ) {
-        self.path = path
-        self.region = region
-        self.sending = sending
-        state = Lock(State(controller: controller))
+    private init(_ region: RegionID, _ sending: FileLock?, _ configuration: FailoverConfiguration, _ state: State) {
+        (given, self.region, self.sending, self.state) = (state.store.path, region, sending, Lock(state))
+        (regions, suspectAfterMilliseconds) = (configuration.regions, configuration.suspectAfterMilliseconds)
     }
 
-    /// The epoch when the store was last open.
-    var epoch: UInt64 { state.withLock(\.controller).epoch }
+    /// The directory with the store's files.
+    var path: String { StoreLocation(given).store }
+
+    /// The epoch when the last batch was read.
+    var epoch: UInt64 { state.withLock(\.epoch) }
 
     /// The numbers of the queue as of the last commit of any process.
     func look() throws(HoldfastError) -> QueueStatistics { try Self.look(at: path, region) }
@@ -76,7 +93,8 @@ final class ReplayTurns: ReplayQueues {
 
     /// Closes the store at the end of the replay.
     func close() async {
-        await letGo()
+        let now = state.withLock { $0 }
+        if now.isOpen { await now.store.close() }
         guard let sending, !FileSystem.hasLeft(Self.lockPath(path, region), sending.identity) else { return }
         // Remove the file while the lock is held. A process that waits for the lock then finds that the file is gone,
         // and creates another.
@@ -86,29 +104,28 @@ final class ReplayTurns: ReplayQueues {
     // MARK: Opening and closing
 
     /// Opens the store if necessary; use the result before the next wait, which can close the store.
-    private func opened() async throws(HoldfastError) -> OwnQueues {
+    private func opened() async throws(HoldfastError) -> StoreAccess {
         let now = state.withLock { $0 }
-        if now.isOpen { return OwnQueues(now.controller) }
+        if now.isOpen { return now.store }
         let free = (System.monotonicNanoseconds - now.since) / 1_000_000
         if free < Self.freeMilliseconds { try? await Task.sleep(for: .milliseconds(Self.freeMilliseconds - free)) }
-        let controller = try await Self.open(path)
-        state.withLock { $0 = State(controller: controller) }
-        return OwnQueues(controller)
+        let store = try await Self.open(given)
+        state.withLock { $0 = State(store: store, epoch: $0.epoch) }
+        return store
     }
 
     /// Opens the store after the processes that are already waiting for it.
     ///
     /// Signals do not end this wait, because the replay handles them and finishes a send first.
-    private static func open(_ path: String) async throws(HoldfastError) -> RegionFailoverController {
-        try await WaitOption.open(path) { () throws(HoldfastError) in
-            try StoreReservation.make(path, WaitOption.patience(with: path))
-        }
+    private static func open(_ path: String) async throws(HoldfastError) -> StoreAccess {
+        try await StoreAccess(path, endsBySignals: false)
     }
 
+    /// Closes the store; a connection to a service stays, since it hinders nobody.
     private func letGo() async {
         let now = state.withLock { $0 }
-        guard now.isOpen else { return }
-        await now.controller.close()
+        guard now.isOpen, now.store.isOwn else { return }
+        await now.store.close()
         state.withLock { state in
             state.isOpen = false
             state.since = System.monotonicNanoseconds
@@ -167,19 +184,16 @@ final class ReplayTurns: ReplayQueues {
 // MARK: Access for the replay service
 
 extension ReplayTurns {
-    private var own: OwnQueues { OwnQueues(state.withLock(\.controller)) }
-
-    var store: ReplayStore { own.store }
-    var source: any TimeSource { own.source }
-    var now: Timestamp { own.now }
-    var regions: [RegionID] { own.regions }
-    var suspectAfterMilliseconds: Int64 { own.suspectAfterMilliseconds }
+    var ownStore: ReplayStore? { nil }
+    var logger: Logger { .silent }
+    var source: any TimeSource { SystemTime() }
+    var now: Timestamp { state.withLock(\.store).now }
 
     func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
-        guard state.withLock(\.isOpen) else { return try StoreReader.open(path).look(body) }
-        return try await own.read(body)
+        let now = state.withLock { $0 }
+        return now.isOpen ? try await now.store.read(body) : try StoreReader.open(path).look(body)
     }
 
     func readHead(
@@ -187,7 +201,9 @@ extension ReplayTurns {
         entriesMax: Int,
         bytesMax: Int
     ) async throws(HoldfastError) -> ReplayStore.Head {
-        try await opened().readHead(region, entriesMax: entriesMax, bytesMax: bytesMax)
+        let head = try await opened().head(of: region, entriesMax: entriesMax, bytesMax: bytesMax)
+        state.withLock { $0.epoch = head.epoch }
+        return head
     }
 
     func change(of region: RegionID, after version: UInt64) async {
@@ -206,6 +222,11 @@ extension ReplayTurns {
     func heard(from region: RegionID) async {
         heartbeats.wake(region)
         // Do not open the store for this: other processes may use it while this one waits.
-        if state.withLock(\.isOpen) { await own.heard(from: region) }
+        let (now, time) = (state.withLock { $0 }, System.elapsedMilliseconds)
+        // Each heartbeat makes the next commit write another page, and a region can get thousands of batches a second.
+        guard now.isOpen, now.heardAt.map({ time - $0 >= FailoverState.behindMilliseconds }) ?? true else { return }
+        // Ignore an error: the entries have arrived, and the next delivery tries again.
+        let events = try? await now.store.execute(.heartbeat(region)).events
+        state.withLock { $0.heardAt = events?.isEmpty == true ? time : nil }
     }
 }

@@ -23,8 +23,9 @@ struct Ack: AsyncParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() async throws {
-        let receipt = try await argument.withController { controller in
-            try await controller.acknowledge(region, through: through, ifEpoch: epoch.ifEpoch)
+        let receipt = try await argument.withStore { store in
+            try await store.execute(.acknowledge(region, through: through, batch: nil, ifEpoch: epoch.ifEpoch))
+                .acknowledged
         }
         var fields = [
             Field("region", region), Field(json: "through", through), Field("acknowledged", receipt.acknowledged),

@@ -67,9 +67,10 @@ struct Append: AsyncParsableCommand {
 
     func run() async throws {
         var source = try ObjectReader(file)
-        let outcome = try await argument.withController { controller in
-            for region in regions { _ = try controller.role(of: region) }
-            return try await append(&source, controller)
+        let outcome = try await argument.withStore { store in
+            let state = try await store.state()
+            for region in regions { try state.check(region, argument.store) }
+            return try await append(&source, store)
         }
         if let file, outcome.read == 0, outcome.malformed == 0 {
             talk("holdfast: The input '\(file)' contains no JSON object, so nothing was queued.")
@@ -89,14 +90,14 @@ struct Append: AsyncParsableCommand {
         var totals: [AppendCommits.Total] = []
     }
 
-    private func append(_ source: inout ObjectReader, _ controller: RegionFailoverController) async throws -> Outcome {
+    private func append(_ source: inout ObjectReader, _ store: StoreAccess) async throws -> Outcome {
         var outcome = Outcome()
         var progress = Progress("writes", total: source.size)
         var skipped = try SkippedObjects(savingTo: rejected)
         var units = TimestampUnits()
         var decoder = InputWrites(incarnation: incarnation)
         let commits = AppendCommits(
-            AppendCall(controller: controller, regions: regions, ifEpoch: epoch.ifEpoch, printsAcks: printAcks)
+            AppendCall(store: store, regions: regions, ifEpoch: epoch.ifEpoch, printsAcks: printAcks)
         )
         do {
             while let object = try source.next() {

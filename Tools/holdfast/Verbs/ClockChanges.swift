@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import TextFormats
 
 struct ClockChanges: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -37,9 +38,12 @@ struct ClockChanges: ParsableCommand {
         @OptionGroup var format: FormatOption
 
         func run() async throws {
-            let times = try await argument.withController { controller -> (before: Timestamp, now: Timestamp)? in
-                let present = try await controller.dropEstimates()
-                let drops = try await controller.dropEstimatesOfAcceptedClock().filter { region, estimate in
+            let times = try await argument.withStore { store -> (before: Timestamp, now: Timestamp)? in
+                let present = try await store.dropEstimates(now: store.now)
+                let reading = SystemTime().reading
+                let drops = try await store.dropEstimates(accepting: reading, now: reading.wall).filter {
+                    region,
+                    estimate in
                     estimate.entries > present[region]?.entries ?? 0
                 }
                 guard yes || drops.isEmpty else {
@@ -47,9 +51,9 @@ struct ClockChanges: ParsableCommand {
                     try format.forObject.printPlan("accept this machine's clock", fields, dropping: drops)
                     return nil
                 }
-                let before = controller.now
-                try await controller.acceptClock()
-                return (before, controller.now)
+                return try await store.answer(ControlMessage("accept-clock")).read { (members) throws(JSONError) in
+                    (try members.required("beforeMs"), try members.required("nowMs"))
+                }
             }
             guard let times else { return }
             let moved = times.now.milliseconds(since: times.before)

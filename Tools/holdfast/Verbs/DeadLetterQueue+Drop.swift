@@ -28,11 +28,11 @@ extension DeadLetterQueue {
 
         func run() async throws {
             guard yes else { return try printPlan() }
-            let (dropped, left) = try await argument.withController { controller in
-                let found = try await controller.deadPositions(region, selection.selection)
+            let (dropped, left) = try await argument.withStore { store in
+                let found = try await store.deadPositions(region, selection.selection)
                 try selection.checkFound(found, region, argument.store)
-                let dropped = try await controller.dropDeadLetters(region, selection.selection)
-                return (dropped, try await controller.pending(for: region).dead)
+                let dropped = try await store.execute(.dropDead(region, selection.selection, below: .max)).settled.count
+                return (dropped, try await store.statistics(of: region).dead)
             }
             try format.forObject.print([
                 Field("region", region), Field("dropped", dropped), Field("dead", left, as: "dead letters left"),

@@ -38,14 +38,15 @@ extension DeadLetterQueue {
         }
 
         func run() async throws {
-            let (retried, dropped, left) = try await argument.withController { controller in
-                let found = try await controller.deadPositions(region, selection.selection)
+            let (retried, dropped, left) = try await argument.withStore { store in
+                let found = try await store.deadPositions(region, selection.selection)
                 try selection.checkFound(found, region, argument.store)
-                try await checkKeys(controller, found)
-                let dropped = try await settleReplaced(controller)
-                try await warnOfDelivered(controller, found, dropped)
-                let retried = try await controller.retryDeadLetters(region, selection.selection)
-                return (retried, dropped.count, try await controller.pending(for: region).dead)
+                try await checkKeys(store, found)
+                let dropped = try await settleReplaced(store)
+                try await warnOfDelivered(store, found, dropped)
+                let retried = try await store.execute(.retryDead(region, selection.selection, below: .max)).settled
+                    .count
+                return (retried, dropped.count, try await store.statistics(of: region).dead)
             }
             try format.forObject.print([
                 Field("region", region), Field("retried", retried, as: "queued again"),
@@ -56,12 +57,14 @@ extension DeadLetterQueue {
         }
 
         /// Drops the dead letters that a queued write replaces, and returns them; without the option, refuses the retry.
-        private func settleReplaced(_ controller: RegionFailoverController) async throws -> Set<UInt64> {
+        private func settleReplaced(_ store: StoreAccess) async throws -> Set<UInt64> {
             guard !force else { return [] }
-            let replaced = try await controller.replacedDeadLetters(region, selection.selection)
+            let replaced = try await store.replacedLetters(of: region, selection.selection)
             guard !replaced.isEmpty else { return [] }
             guard !dropReplaced else {
-                try await controller.dropDeadLetters(region, .positions(replaced))
+                for part in DeadLetterSelection.positions(replaced).parts {
+                    try await store.execute(.dropDead(region, part, below: .max))
+                }
                 return replaced
             }
             let positions = replaced.sorted()
@@ -82,16 +85,16 @@ extension DeadLetterQueue {
         /// Says that the region may already have newer writes of the same keys; the store does not keep the keys of
         /// delivered writes.
         private func warnOfDelivered(
-            _ controller: RegionFailoverController,
+            _ store: StoreAccess,
             _ found: Set<UInt64>,
             _ dropped: Set<UInt64>
         ) async throws {
             guard !force, let first = found.subtracting(dropped).min(), HoldfastTool.takesText,
-                try await controller.replaySettings(for: region).exhaustion != .parkKey
+                try await store.replaySettings(for: region).exhaustion != .parkKey
             else { return }
             var dead = UInt64(dropped.count { $0 > first })
-            try await controller.eachDeadLetter(region) { if $0.position >= first { dead += 1 } }
-            let passed = try await controller.statistics(of: region).headPosition - first
+            try await store.eachDeadLetter(region) { if $0.position >= first { dead += 1 } }
+            let passed = try await store.statistics(of: region).headPosition - first
             guard passed > dead else { return }
             talk(
                 "holdfast: \(counted(passed - dead, "later write has", "later writes have")) left the queue since. If one "
@@ -101,14 +104,14 @@ extension DeadLetterQueue {
         }
 
         /// Refuses to retry only some dead letters of a key, because they would be parked again, after the others.
-        private func checkKeys(_ controller: RegionFailoverController, _ found: Set<UInt64>) async throws {
+        private func checkKeys(_ store: StoreAccess, _ found: Set<UInt64>) async throws {
             guard !selection.positions.isEmpty else { return }
-            guard try await controller.replaySettings(for: region).exhaustion == .parkKey else { return }
+            guard try await store.replaySettings(for: region).exhaustion == .parkKey else { return }
             var (chosen, left): (Set<[UInt8]>, [DeadLetter]) = ([], [])
-            try await controller.eachDeadLetter(region) { letter in
+            try await store.eachDeadLetter(region) { letter in
                 if found.contains(letter.position) { chosen.insert(letter.write.key) }
             }
-            try await controller.eachDeadLetter(region) { letter in
+            try await store.eachDeadLetter(region) { letter in
                 guard left.count < Self.lettersNamed, !found.contains(letter.position) else { return }
                 if chosen.contains(letter.write.key) { left.append(letter) }
             }
@@ -132,7 +135,7 @@ extension DeadLetterQueue {
     }
 }
 
-extension RegionFailoverController {
+extension StoreAccess {
     /// The positions of the selected dead letters.
     func deadPositions(_ region: RegionID, _ selection: DeadLetterSelection) async throws -> Set<UInt64> {
         var found: Set<UInt64> = []
@@ -146,7 +149,7 @@ extension RegionFailoverController {
     func eachDeadLetter(_ region: RegionID, _ body: (DeadLetter) -> Void) async throws {
         var next: UInt64 = 0
         while true {
-            let letters = try await deadLetters(for: region, from: next, limit: 256)
+            let letters = try await deadLetters(of: region, from: next, limit: 256)
             guard let last = letters.last else { return }
             for letter in letters { body(letter) }
             next = last.position + 1

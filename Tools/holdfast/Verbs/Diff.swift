@@ -33,7 +33,10 @@ struct Diff: ParsableCommand {
     }
 
     func run() throws {
-        let (here, there) = (try ClosedStore(first), try ClosedStore(second))
+        let otherwise = ", or compare a copy made by 'holdfast backup'."
+        let (here, there) = (
+            try ClosedStore(first, otherwise: otherwise), try ClosedStore(second, otherwise: otherwise)
+        )
         try here.checkIsWhole()
         try there.checkIsWhole()
         let printer = ListPrinter(format.forList)

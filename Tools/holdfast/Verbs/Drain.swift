@@ -10,7 +10,8 @@ struct Drain: AsyncParsableCommand {
             An entry is removed only after its output is safe: synced to the file's disk, or read from the pipe by a \
             process that reads to the end. Entries that could not be printed stay queued. After a crash, a full disk \
             or a closed pipe, some entries may be both in the output and in the queue. The next drain prints them \
-            again, with the same positions (at-least-once delivery). No other process can take entries meanwhile.
+            again, with the same positions (at-least-once delivery). No other process can take entries meanwhile. A service \
+            that has the store open finishes the batch that it is sending, and sends no more until the command ends.
 
             Entries are removed in steps of about 16 MiB. If the command ends early, it reports which entries have \
             left the queue. If the reader closes the pipe, the current step stays queued, so do not pipe into 'head'; \
@@ -45,22 +46,21 @@ struct Drain: AsyncParsableCommand {
         let output = Output()
         let printer = ListPrinter(format.format ?? .jsonl, to: output)
         let signals = await DrainSignals(region)
-        try await argument.withController { controller in
-            let queue = try await controller.statistics(of: region)
+        try await argument.withStore { store in
+            let queue = try await store.statistics(of: region)
             signals.begin(queued: queue.entries)
             var (left, lost) = (max ?? .max, queue.lost)
-            // While this iterator exists, no other process can take entries of this queue.
-            var steps = controller.batches(
-                for: region,
-                entriesMax: Int(min(left, Self.stepEntriesMax)),
-                bytesMax: Self.stepBytes
-            ).makeAsyncIterator()
             while left > 0, !signals.hasCome {
-                let step = try await steps.next()
-                lost = try await tellLost(controller, since: lost)
-                guard var step else { break }
-                if UInt64(step.entries.count) > left { step.entries = step.entries[0..<Int(left)] }
-                try await take(&step, printer, output, signals)
+                let most = Int(min(left, Self.stepEntriesMax))
+                var step = try await store.head(
+                    of: region,
+                    entriesMax: most,
+                    bytesMax: Self.stepBytes,
+                    interrupts: true
+                )
+                lost = try await tellLost(store, since: lost)
+                guard !step.entries.isEmpty else { break }
+                try await take(&step, store, printer, output, signals)
                 left -= UInt64(step.entries.count)
             }
             try printer.end(empty: "The queue is empty.")
@@ -71,21 +71,23 @@ struct Drain: AsyncParsableCommand {
     /// Prints a step, and removes its entries from the queue; if only some could be printed safely, removes those and
     /// throws.
     private func take(
-        _ step: inout ReplayBatch,
+        _ step: inout ReplayStore.Head,
+        _ store: StoreAccess,
         _ printer: ListPrinter,
         _ output: Output,
         _ signals: DrainSignals
     ) async throws {
-        signals.prints(step.first...step.through)
+        signals.prints(step.entries.firstPosition...step.entries.lastPosition)
         let (safe, failure) = print(step.entries, printer, output)
         if safe > 0 {
             step.entries = step.entries[0..<safe]
             signals.takes()
             defer { signals.ended() }
             do throws(HoldfastError) {
-                signals.took(try await step.drain(), through: step.through)
+                let last = FailoverCommand.QueuePlace(queue: step.queue, position: step.entries.lastPosition)
+                signals.took(try await store.execute(.take(region, through: last)).acknowledged, through: last.position)
             } catch {
-                throw telling(Failure(error.at(argument.store)), signals.account, isKnown: !error.isOfDisk)
+                throw telling(Failure(error.at(argument.store)), signals.account, isKnown: !error.isInDoubt)
             }
         }
         if let failure { throw telling(failure, signals.account) }
@@ -121,8 +123,8 @@ struct Drain: AsyncParsableCommand {
     }
 
     /// Reports entries found damaged or missing since the count was `known`; returns the current count.
-    private func tellLost(_ controller: RegionFailoverController, since known: UInt64) async throws -> UInt64 {
-        let lost = try await controller.statistics(of: region).lost
+    private func tellLost(_ store: StoreAccess, since known: UInt64) async throws -> UInt64 {
+        let lost = try await store.statistics(of: region).lost
         if lost > known {
             talk(
                 "holdfast: \(counted(lost - known, "entry", "entries")) of region \(region) were damaged or missing, "
@@ -158,8 +160,8 @@ struct Drain: AsyncParsableCommand {
 }
 
 extension HoldfastError {
-    /// Whether writing to the disk failed, after which the change may have been applied or not.
-    fileprivate var isOfDisk: Bool { code == .ioFailed || code == .poisoned }
+    /// Whether the change may have been applied or not, since the disk or the service has failed.
+    fileprivate var isInDoubt: Bool { code == .ioFailed || code == .poisoned || code == .outcomeUnknown }
 }
 
 /// The state of a queue that is being drained.

@@ -12,7 +12,8 @@ struct Queues: ParsableCommand {
 
             In the live view, 'left' is the time until the queue is empty at the current rate. It is 'grows' if more \
             entries arrive than leave, and 'steady' if the queue does not change. If not all regions fit on the screen, \
-            those with problems come first.
+            those with problems come first. If a service has the store open, the view has the last error of each region \
+            to which that service sends.
 
             Each accepted entry also counts as one of: queued (entries), acknowledged, drained, dropped (by a limit, \
             or a dead letter dropped with 'dlq drop'), dead (a dead letter) or lost (damaged or missing). 'lost' lists \
@@ -58,7 +59,7 @@ struct Queues: ParsableCommand {
     func run() throws {
         guard !watch else {
             return try QueueWatch(
-                store: argument.store,
+                store: argument.given,
                 isJSON: format.format == .jsonl,
                 intervalMilliseconds: Int64(interval?.milliseconds ?? 1000),
                 count: count,

@@ -15,7 +15,7 @@ extension Region {
         @OptionGroup var target: Target
 
         func run() async throws {
-            try await target.change { controller, _ in try await controller.clearResync(target.region) }
+            try await target.change(.clearResync(target.region))
         }
     }
 }

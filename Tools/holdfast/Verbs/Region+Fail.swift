@@ -36,17 +36,11 @@ extension Region {
 
         func run() async throws {
             do {
-                try await target.promote { controller in
-                    guard let successor else {
-                        return try await controller.demoteAndPromote(target.region, ifEpoch: epoch.ifEpoch)
-                    }
-                    return try await controller.demoteAndPromote(
-                        target.region,
-                        to: successor,
-                        force: force,
-                        ifEpoch: epoch.ifEpoch
-                    )
-                }
+                let (region, ifEpoch) = (target.region, epoch.ifEpoch)
+                try await target.promote(
+                    successor.map { .replacePrimary(region, with: $0, force: force, ifEpoch: ifEpoch) }
+                        ?? .demoteAndPromote(region, ifEpoch: ifEpoch)
+                )
             } catch let error as HoldfastError where error.code == .noSecondaryAvailable {
                 var failure = Failure(error)
                 failure.next = "holdfast region plan \(shellQuoted(target.argument.store))"

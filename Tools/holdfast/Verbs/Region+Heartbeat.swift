@@ -15,7 +15,7 @@ extension Region {
         @OptionGroup var target: Target
 
         func run() async throws {
-            try await target.change { controller, _ in try await controller.heartbeat(target.region) }
+            try await target.change(.heartbeat(target.region))
         }
     }
 }

@@ -65,7 +65,7 @@ extension Region {
 
         func run() async throws {
             if setsRegion || setsTotal {
-                let isSet = try await argument.withController { controller in try await set(controller) }
+                let isSet = try await argument.withStore { store in try await set(store) }
                 guard isSet else { return }
             }
             try show()
@@ -74,8 +74,8 @@ extension Region {
         // MARK: Setting
 
         /// Sets the limits and drops what is over them, or prints the entries that this would drop.
-        private func set(_ controller: RegionFailoverController) async throws -> Bool {
-            let queues = try await controller.statistics()
+        private func set(_ store: StoreAccess) async throws -> Bool {
+            let queues = try await store.statistics()
             var wanted: [RegionID: QueueLimits] = [:]
             if setsRegion, let region {
                 guard let queue = queues.first(where: { $0.region == region }) else {
@@ -83,10 +83,12 @@ extension Region {
                 }
                 wanted[region] = changed(queue.limits)
             }
-            let total = changed(try await controller.totalLimits())
-            let before = try await controller.dropEstimates()
+            let total = changed(try await store.totalLimits())
+            let before = try await store.dropEstimates(now: store.now)
             // In other regions, leave out entries that the present limits would drop as well.
-            let drops = try await controller.dropEstimates(of: wanted, total: total).filter { region, estimate in
+            let drops = try await store.dropEstimates(of: wanted, total: total, now: store.now).filter {
+                region,
+                estimate in
                 region == self.region || estimate.entries > before[region]?.entries ?? 0
             }
             guard yes || drops.isEmpty else {
@@ -98,11 +100,11 @@ extension Region {
                 return false
             }
             // Set the region's limits first, because they can be refused.
-            for (region, limits) in wanted { try await controller.setLimits(limits, for: region) }
-            if setsTotal { try await controller.setTotalLimits(total) }
+            for (region, limits) in wanted { try await store.execute(.setLimits(region, limits)) }
+            if setsTotal { try await store.execute(.setTotalLimits(total)) }
             // The queue with most to drop comes first: the others may then fit into the total.
             for (region, _) in drops.sorted(by: { $0.value.entries > $1.value.entries }) {
-                try await controller.dropExcess(for: region)
+                try await store.execute(.dropExcess(region))
             }
             tellUnlimited(wanted, total)
             return true

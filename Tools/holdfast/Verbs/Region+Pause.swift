@@ -40,10 +40,11 @@ extension Region {
         }
 
         func run() async throws {
-            try await target.change { controller, more in
-                let before = try await controller.statistics(of: target.region)
-                let events = try await controller.pause(target.region, reason: reason, until: try end(controller.now))
-                more = Self.fields(before, try await controller.statistics(of: target.region))
+            try await target.change { store, more in
+                let before = try await store.statistics(of: target.region)
+                let events = try await store.execute(.pause(target.region, reason: reason, until: try end(store.now)))
+                    .events
+                more = Self.fields(before, try await store.statistics(of: target.region))
                 return events
             }
         }

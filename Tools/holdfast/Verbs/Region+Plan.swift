@@ -23,7 +23,7 @@ extension Region {
             let state = try StoreReader.open(path.store).state()
             let plan: FailoverPlan
             do throws(FailoverError) {
-                plan = try FailoverMachine(restoring: state.machine).plan(state.queues, now: state.now)
+                plan = try state.plan()
             } catch {
                 throw Failure.damaged(path.store, error.message)
             }

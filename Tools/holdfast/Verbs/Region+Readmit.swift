@@ -20,14 +20,9 @@ extension Region {
         @OptionGroup var epoch: EpochOption
 
         func run() async throws {
-            try await target.change { controller, _ in
-                try await controller.readmit(
-                    target.region,
-                    maximumPending: maximumPending,
-                    force: force,
-                    ifEpoch: epoch.ifEpoch
-                )
-            }
+            try await target.change(
+                .readmit(target.region, maximumPending: maximumPending, force: force, ifEpoch: epoch.ifEpoch)
+            )
         }
     }
 }

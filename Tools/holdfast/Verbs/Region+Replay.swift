@@ -97,10 +97,10 @@ extension Region {
         func run() async throws {
             let settings: ReplaySettings
             if setsAnything {
-                settings = try await argument.withController { controller in
-                    let settings = changed(try await present(of: region, controller))
+                settings = try await argument.withStore { store in
+                    let settings = changed(try await present(of: region, store))
                     try checkBackoff(settings)
-                    try await controller.setReplaySettings(settings, for: region)
+                    try await store.execute(.setReplaySettings(region, settings))
                     return settings
                 }
             } else {
@@ -115,10 +115,10 @@ extension Region {
         /// The current settings; where they are damaged, reports that and returns the defaults.
         private func present(
             of region: RegionID,
-            _ controller: RegionFailoverController
+            _ store: StoreAccess
         ) async throws(HoldfastError) -> ReplaySettings {
             do throws(HoldfastError) {
-                return try await controller.replaySettings(for: region)
+                return try await store.replaySettings(for: region)
             } catch {
                 guard error.code == .damaged else { throw error }
                 talk("\(error.message)\nAll settings that are not given get their default values.")

@@ -15,7 +15,7 @@ extension Region {
         @OptionGroup var target: Target
 
         func run() async throws {
-            try await target.change { controller, _ in try await controller.resume(target.region) }
+            try await target.change(.resume(target.region, until: nil))
         }
     }
 }

@@ -19,9 +19,7 @@ extension Region {
         @OptionGroup var epoch: EpochOption
 
         func run() async throws {
-            try await target.promote { controller in
-                try await controller.switchover(to: target.region, ifEpoch: epoch.ifEpoch)
-            }
+            try await target.promote(.switchover(target.region, ifEpoch: epoch.ifEpoch))
         }
     }
 }

@@ -27,12 +27,13 @@ struct Region: ParsableCommand {
         ///
         /// `more`: Additional fields to print.
         func change(
-            _ body: (RegionFailoverController, _ more: inout [Field]) async throws -> [FailoverEvent]
+            _ body: (StoreAccess, _ more: inout [Field]) async throws -> [FailoverEvent]
         ) async throws {
             var more: [Field] = []
-            let (events, status) = try await argument.withController { controller in
-                let events = try await body(controller, &more)
-                return (events, controller.statuses.first { $0.region == region })
+            let (events, status) = try await argument.withStore { store in
+                let events = try await body(store, &more)
+                // The change is made, so report it even if the store cannot be read now.
+                return (events, try? await store.state().machine.regions.first { $0.region == region })
             }
             var fields = [Field("region", region)]
             if let status { fields += [Field("role", status.role.rawValue), Field("state", status.state.rawValue)] }
@@ -40,11 +41,16 @@ struct Region: ParsableCommand {
             try format.forObject.print(fields + [Field("events", events, names)] + more)
         }
 
+        /// Runs one command, and prints the same.
+        func change(_ command: FailoverCommand) async throws {
+            try await change { store, _ in try await store.execute(command).events }
+        }
+
         /// Runs a command that changes the acting primary, and prints the result.
-        func promote(_ body: (RegionFailoverController) async throws -> Promotion) async throws {
-            let (promotion, missing) = try await argument.withController { controller in
-                let promotion = try await body(controller)
-                return (promotion, promotion.missing(try? await controller.plan()))
+        func promote(_ command: FailoverCommand) async throws {
+            let (promotion, missing) = try await argument.withStore { store in
+                let promotion = try await store.execute(command).promotion
+                return (promotion, promotion.missing(try? await store.state().plan()))
             }
             let pending = promotion.pending
             let waited = pending.entries > 0 ? ", the oldest for \(durationText(pending.oldestMilliseconds))" : ""

@@ -45,7 +45,8 @@ struct Replay: AsyncParsableCommand {
             the current send five more seconds. A second one, at least 0.2 s later, cancels the send at once. The \
             entries of a cancelled send stay queued. The command also ends if a send fails after the reader of its standard output has closed the pipe. \
             Other processes can use the store while this one waits for the region, for the end of a pause, or for new \
-            writes. During continuous sending, they get access once a second.
+            writes. During continuous sending, they get access once a second. While a service has the store \
+            open, the command works through that service, unless the service sends to the region itself.
 
             For cron: --once ends the command when the queue is empty, and fails with exit code 1 if the replay is \
             paused. --give-up-after fails with exit code 75 if the region cannot be reached (try later). Damaged \
@@ -104,7 +105,7 @@ struct Replay: AsyncParsableCommand {
         for name in try transport.unsentHeaders() {
             talk("The header '\(printable(name))' is not sent as given: 'holdfast replay' sets it itself.")
         }
-        let turns = try await ReplayTurns.open(argument.store, region)
+        let turns = try await ReplayTurns.open(argument.path.given, region)
         let end: ReplayRun.End
         var summary: ReplaySummary
         do {
@@ -169,14 +170,5 @@ struct Replay: AsyncParsableCommand {
         case .cancelled:
             return Failure(.other, code: "cancelled", "The second signal cancelled the send; its entries stay queued.")
         }
-    }
-}
-
-extension RegionFailoverController {
-    func statistics(of region: RegionID) async throws -> QueueStatistics {
-        guard let queue = try await statistics().first(where: { $0.region == region }) else {
-            throw HoldfastError.unknownRegion(region)
-        }
-        return queue
     }
 }

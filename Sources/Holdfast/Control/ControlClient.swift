@@ -1,0 +1,106 @@
+private import Glibc
+internal import Platform
+package import RegionFailover
+package import ReplayFormat
+package import ReplayStore
+internal import TextFormats
+
+/// A connection to the service that has a store open; its calls block, and only one may run at a time.
+package final class ControlClient: Sendable {
+    private let socket: UnixSocket
+    /// Whether the service is a replica, whose files can be behind.
+    package let isReplica: Bool
+    /// The service's time minus this machine's boot clock, in milliseconds.
+    private let zero: Lock<Timestamp>
+
+    /// Whether a process listens in `directory`.
+    package static func isListening(in directory: String) -> Bool {
+        (try? UnixSocket(connectingTo: directory + "/" + DataFile.socketName)) != nil
+    }
+
+    /// Connects to the socket in `directory`; nil if no process listens there.
+    ///
+    /// `store`: Returns the store that the service must have open.
+    /// `milliseconds`: How long the service may take to answer.
+    ///
+    /// - Throws: `closed` or `overloaded` if another attempt can succeed, and `inUse` if the service does not answer.
+    package init?(in directory: String, within milliseconds: Int64, store: () throws(HoldfastError) -> StoreID)
+        throws(HoldfastError)
+    {
+        do throws(SystemError) {
+            socket = try UnixSocket(connectingTo: directory + "/" + DataFile.socketName)
+        } catch {
+            guard error.number == EAGAIN else { return nil }
+            throw HoldfastError(code: .overloaded, message: "Too many clients wait for the service. Try again later.")
+        }
+        let hello = ControlMessage("hello", ["version": ControlMessage.version, "store": try store().description])
+        guard let answer = try Self.exchange(hello, socket, within: milliseconds) else {
+            guard !socket.wait(until: .readable, milliseconds: 0) else { throw .serviceEnds }
+            throw HoldfastError(
+                code: .inUse,
+                message:
+                    "The service that has the store open\(socket.peer.map { " (pid \($0))" } ?? "") did not answer within "
+                    + "\(milliseconds) ms. Nothing was changed. Check whether it is stopped or hangs."
+            )
+        }
+        let (isReplica, now) = try answer.read { (members) throws(JSONError) in
+            (try members.required("replica", Bool.self), try members.required("nowMs", Timestamp.self))
+        }
+        self.isReplica = isReplica
+        zero = Lock(now.advanced(by: -System.elapsedMilliseconds))
+    }
+
+    /// The service's time.
+    package var now: Timestamp { zero.withLock { $0 }.advanced(by: System.elapsedMilliseconds) }
+
+    /// Sends a request, and returns its answer; waits at most `milliseconds` for that, or without an end.
+    ///
+    /// - Throws: The service's error; `closed` if it has not got the request, and `outcomeUnknown` if it has not answered.
+    package func ask(_ request: ControlMessage, within milliseconds: Int64 = -1) throws(HoldfastError) -> ControlMessage
+    {
+        guard let answer = try Self.exchange(request, socket, within: milliseconds) else {
+            end()
+            var isRepeatable = true
+            if case .new = request.content { isRepeatable = false }
+            throw HoldfastError(
+                code: .outcomeUnknown,
+                message: "The service ended before it answered, so the outcome is unknown. "
+                    + (isRepeatable
+                        ? "It is safe to repeat the command: nothing is done twice."
+                        : "It is not safe to repeat the command: writes without an identity could be queued twice.")
+            )
+        }
+        if let now = try? answer.members.optional("nowMs", Timestamp.self) {
+            zero.withLock { $0 = now.advanced(by: -System.elapsedMilliseconds) }
+        }
+        return answer
+    }
+
+    /// Ends the connection, and with it a call that waits on another thread.
+    package func end() { socket.end() }
+
+    /// Returns nil if the whole request was sent, but no whole answer has come.
+    private static func exchange(_ request: ControlMessage, _ socket: UnixSocket, within milliseconds: Int64)
+        throws(HoldfastError) -> ControlMessage?
+    {
+        let bytes = request.encoded()
+        var sent = 0
+        while sent < bytes.count, let count = socket.send(bytes, from: sent) {
+            sent += count
+            if sent < bytes.count { _ = socket.wait(until: .writable, milliseconds: -1) }
+        }
+        // If the service has ended the connection, it may have said why.
+        var buffer = MessageBuffer()
+        while socket.wait(until: .readable, milliseconds: milliseconds) {
+            guard let more = socket.receive(atMost: buffer.wanted) else { continue }
+            guard !more.isEmpty else { break }
+            buffer.add(more)
+            guard let whole = try buffer.take() else { continue }
+            let answer = try ControlMessage(decoding: whole)
+            guard answer.kind == "ok" else { throw try answer.read(HoldfastError.init) }
+            return answer
+        }
+        guard sent == bytes.count else { throw .serviceEnds }
+        return nil
+    }
+}

@@ -1,0 +1,141 @@
+internal import Platform
+internal import ReplayStore
+
+/// One client of a ``ControlServer``.
+final class ControlConnection: Sendable {
+    /// The largest request that is decoded on the server's thread, and that needs no share of the memory for requests.
+    static let smallBytes = 64 << 10
+    /// How long a client may stall within a request or an answer, in milliseconds.
+    private static let stallMilliseconds: UInt64 = 10_000
+
+    private let socket: UnixSocket
+    private let session: ControlSession
+    private let clients: ControlServer.Clients
+    private let loop: SocketLoop
+    private let state = Lock<(waitsSince: Int64?, isDismissed: Bool)>((nil, false))
+
+    init(_ socket: UnixSocket, _ session: ControlSession, _ clients: ControlServer.Clients, _ loop: SocketLoop) {
+        (self.socket, self.session, self.clients, self.loop) = (socket, session, clients, loop)
+    }
+
+    /// Since when the server waits for this client; nil if it does not, or if the client reads batches.
+    var silentSince: Int64? { session.hasLoans ? nil : state.withLock { $0.waitsSince } }
+
+    /// Ends the connection after the request that is being executed.
+    func dismiss() {
+        state.withLock { $0.isDismissed = true }
+        socket.endInput()
+    }
+
+    private var isDismissed: Bool { state.withLock { $0.isDismissed } }
+
+    /// Tells a client that there is no room for it.
+    func refuse() {
+        let most = ControlServer.Clients.connectionsMax
+        end(HoldfastError(code: .overloaded, message: "The service has \(most) busy connections. Try again later."))
+    }
+
+    /// Answers requests until the client or the server ends the connection.
+    func serve() async {
+        defer { clients.remove(self) }
+        var (buffer, isGreeted) = (MessageBuffer(), false)
+        while true {
+            var counted = 0
+            defer { if counted > 0 { _ = clients.count(bytes: -counted) } }
+            do throws(HoldfastError) {
+                guard let bytes = try await receive(&buffer, &counted) else { return }
+                guard await send(await answer(bytes, &isGreeted)), isGreeted else { return }
+            } catch {
+                return end(error)
+            }
+        }
+    }
+
+    /// Sends an error in place of the next answer: the client then knows that its request was not executed.
+    private func end(_ error: HoldfastError) { _ = socket.send(ControlMessage(error).encoded(), from: 0) }
+
+    /// The next request; nil if the client has ended the connection.
+    ///
+    /// `counted`: The bytes that this request has taken of the memory for requests.
+    private func receive(_ buffer: inout MessageBuffer, _ counted: inout Int) async throws(HoldfastError)
+        -> ArraySlice<UInt8>?
+    {
+        while true {
+            // Wait even if the next request has arrived, so that other clients have their turn.
+            let whole = try buffer.take()
+            let isReady = await wait(
+                until: whole == nil ? .readable : .writable,
+                canStall: buffer.count > 0 || whole != nil
+            )
+            if isDismissed { throw .serviceEnds }
+            guard isReady else { throw .malformed("it has stalled for \(Self.stallMilliseconds / 1000) s") }
+            if let whole { return whole }
+            guard let more = socket.receive(atMost: buffer.wanted) else { continue }
+            guard !more.isEmpty else { return nil }
+            buffer.add(more)
+            if buffer.count > Self.smallBytes {
+                defer { counted = buffer.count }
+                guard clients.count(bytes: buffer.count - counted) else {
+                    throw HoldfastError(
+                        code: .overloaded,
+                        message:
+                            "The requests of all clients have more than \(ControlServer.Clients.bytesMax) bytes. Nothing "
+                            + "was changed. Try again later, or with fewer writes."
+                    )
+                }
+            }
+            if let bytes = try buffer.take() { return bytes }
+        }
+    }
+
+    private func wait(until readiness: UnixSocket.Readiness, canStall: Bool) async -> Bool {
+        state.withLock { $0.waitsSince = System.elapsedMilliseconds }
+        defer { state.withLock { $0.waitsSince = nil } }
+        guard readiness == .writable else {
+            return await loop.wait(for: socket, until: readiness, milliseconds: canStall ? Self.stallMilliseconds : nil)
+        }
+        // A dismissal does not end this wait, so look for one now and then.
+        for _ in 0..<Self.stallMilliseconds / 250 {
+            if await loop.wait(for: socket, until: .writable, milliseconds: 250) { return true }
+            if isDismissed { break }
+        }
+        return false
+    }
+
+    /// Executes a request, and returns the bytes of its answer.
+    private func answer(_ bytes: ArraySlice<UInt8>, _ isGreeted: inout Bool) async -> [UInt8] {
+        if isGreeted, bytes.count <= Self.smallBytes, bytes.starts(with: "append ".utf8) {
+            return await execute(bytes, isGreeted: true).bytes
+        }
+        // Anything else can take long, and the other clients need this thread.
+        let answer = await withTaskExecutorPreference(globalConcurrentExecutor) { [isGreeted] in
+            await self.execute(bytes, isGreeted: isGreeted)
+        }
+        isGreeted = isGreeted || answer.isDone
+        return answer.bytes
+    }
+
+    @concurrent private func execute(_ bytes: ArraySlice<UInt8>, isGreeted: Bool) async -> (
+        bytes: [UInt8], isDone: Bool
+    ) {
+        do throws(HoldfastError) {
+            let request = try ControlMessage(decoding: bytes)
+            guard isGreeted || request.kind == "hello" else { throw .malformed("the first one must be 'hello'") }
+            return (try await session.answer(request).encoded(), true)
+        } catch {
+            // Only the end of the server cancels a request.
+            return (ControlMessage(error.code == .cancelled ? .serviceEnds : error).encoded(), false)
+        }
+    }
+
+    /// Sends an answer; false if the client has gone, or does not read it.
+    private func send(_ bytes: [UInt8]) async -> Bool {
+        var sent = 0
+        while let count = socket.send(bytes, from: sent) {
+            sent += count
+            if sent == bytes.count { return true }
+            guard await wait(until: .writable, canStall: true) else { break }
+        }
+        return false
+    }
+}

@@ -1,0 +1,204 @@
+internal import Platform
+internal import RegionFailover
+internal import ReplayFormat
+package import ReplayStore
+internal import TextFormats
+
+/// Executes the requests of one client, one at a time.
+///
+/// A service has a session for each connection to its socket. The tool has one for a store that it has opened itself, so a
+/// verb does the same in both cases.
+package final class ControlSession: Sendable {
+    /// The members that each kind of request takes.
+    ///
+    /// Any other one is refused: a misspelled or newer condition must not be ignored.
+    package static let kinds: [String: [String]] = [
+        "hello": ["version", "store"], "look": [], "health": [], "accept-clock": [],
+        "append": ["regions", "epoch", "waitMs"], "batch": ["region", "entries", "bytes", "waitMs", "interrupt"],
+        "ack": ["region", "through", "batch", "epoch"], "take": ["region", "queue", "through"],
+        "heartbeat": ["region"], "fail": ["region", "to", "force", "epoch"], "switchover": ["region", "epoch"],
+        "readmit": ["region", "maximumPending", "force", "epoch"], "clear-resync": ["region"],
+        "pause": ["region", "reason", "untilMs"], "resume": ["region", "untilMs"], "drop-excess": ["region"],
+        "set-limits": ["region", "entries", "bytes", "ageMs", "overflow", "sharePercent"],
+        "set-total-limits": ["entries", "bytes"],
+        "set-replay": ReplaySettings.standard.members("r").all.map(\.0),
+        "set-attempts": ["region", "queue", "position", "attempts"],
+        "park": ["region", "queue", "first", "through", "byKey", "attempts", "reason", "rowBytes"],
+        "retry-dead": ["region", "all", "positions", "keyBase64"],
+        "drop-dead": ["region", "all", "positions", "keyBase64"],
+    ]
+    /// The longest wait that a request can ask for, in milliseconds.
+    private static let waitMax: UInt32 = 60_000
+
+    /// The store; nil once its controller is released.
+    private let target: @Sendable () -> (any ControlTarget)?
+    /// The client, for the log.
+    private let caller: String
+    /// The queues whose batches this client reads.
+    private let loans = Lock<[RegionID: QueueLoan]>([:])
+
+    package init(by caller: String, _ target: @escaping @Sendable () -> (any ControlTarget)?) {
+        (self.caller, self.target) = (caller, target)
+    }
+
+    /// Whether the client reads batches, so that it loses more than a connection if this session ends.
+    var hasLoans: Bool { loans.withLock { !$0.isEmpty } }
+
+    /// Executes a request, and returns its answer.
+    package func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+        guard let target = target() else { throw .serviceEnds }
+        try check(request)
+        switch request.kind {
+        case "append": return ControlMessage("ok", try await append(request, target).members)
+        case "hello": return ControlMessage("ok", try hello(request, target))
+        case "look":
+            try await target.updateFiles()
+            return ControlMessage("ok", ["nowMs": target.now])
+        case "health": return ControlMessage("ok", try await target.health().members(target.board))
+        case "batch": return try await batch(request, target)
+        case "accept-clock":
+            let before = target.now
+            try await target.acceptClock()
+            return ControlMessage("ok", ["beforeMs": before, "nowMs": target.now])
+        default:
+            let (command, rowBytes) = try request.read { (members) throws(JSONError) in
+                (try FailoverCommand(request.kind, members), try members.optional("rowBytes", [UInt32].self) ?? [])
+            }
+            guard let command else { preconditionFailure("the kind '\(request.kind)' has no command") }
+            let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
+            return ControlMessage("ok", try await target.perform(command, adding: puts, by: caller).members)
+        }
+    }
+
+    private func check(_ request: ControlMessage) throws(HoldfastError) {
+        guard let names = Self.kinds[request.kind] else { throw Self.unknown("the request '\(request.kind)'") }
+        for (name, _) in request.members.all where !names.contains(name) {
+            throw Self.unknown("\"\(printable(String(name.prefix(64))))\" in the request '\(request.kind)'")
+        }
+        if case .none = request.content { return }
+        guard request.kind == "append" else { throw .malformed("only 'append' has more than one line") }
+    }
+
+    private static func unknown(_ what: String) -> HoldfastError {
+        HoldfastError(
+            code: .unknownCommand,
+            message:
+                "The service does not know \(what): it has version \(ControlMessage.version) of the protocol. Nothing "
+                + "was changed. If the name is right, the service is older than this command: update it."
+        )
+    }
+
+    private func hello(_ request: ControlMessage, _ target: any ControlTarget) throws(HoldfastError) -> Members {
+        let (version, store) = try request.read { (members) throws(JSONError) in
+            (try members.required("version", UInt32.self), try members.optional("store", String.self))
+        }
+        guard version <= ControlMessage.version else { throw Self.unknown("version \(version)") }
+        let own = target.store.storeID.description
+        guard store ?? own == own else {
+            throw HoldfastError(
+                code: .notFound,
+                message:
+                    "The service on this socket has the store \(own) open, which is another one than the client names. "
+                    + "Nothing was changed. The data file was replaced while the service ran: stop the service."
+            ).because(.movedStore)
+        }
+        return ["version": ControlMessage.version, "store": own, "replica": target.isReplica, "nowMs": target.now]
+    }
+
+    private static func wait(_ members: Members) throws(JSONError) -> Int64 {
+        let milliseconds: UInt32 = try members.optional("waitMs") ?? 0
+        guard milliseconds <= waitMax else { throw JSONError("\"waitMs\" is more than \(waitMax)") }
+        return Int64(milliseconds)
+    }
+
+    private func append(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
+        -> FailoverOutcome
+    {
+        let (regions, epoch, wait) = try request.read { (members) throws(JSONError) in
+            (
+                try members.required("regions", [RegionID].self), try members.optional("epoch", UInt64.self),
+                try Self.wait(members)
+            )
+        }
+        var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
+        if case .writes(let writes) = request.content { known = writes }
+        if case .new(let writes) = request.content { new = writes }
+        return .appended(try await target.append(known, new: new, to: regions, epoch, wait))
+    }
+
+    /// The entries at the head of a queue, which this client has to itself from now on.
+    private func batch(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
+        -> ControlMessage
+    {
+        let (region, entries, bytes, wait, interrupts) = try request.read { (members) throws(JSONError) in
+            (
+                try members.required("region", RegionID.self),
+                min(Int(try members.optional("entries", UInt32.self) ?? 256), StoreLimits.callEntriesMax),
+                // Even as control characters in keys, these bytes fit into a message.
+                min(Int(try members.optional("bytes", UInt32.self) ?? 1 << 20), 16 << 20),
+                try Self.wait(members), try members.optional("interrupt") ?? false
+            )
+        }
+        guard target.regions.contains(region) else { throw .unknownRegion(region) }
+        if loans.withLock({ $0[region]?.interrupts != interrupts }) {
+            let loan = try target.board.lend(region, interrupts: interrupts, target.signal)
+            loans.withLock { $0[region] = loan }
+        }
+        let end = System.elapsedMilliseconds + wait
+        while true {
+            let version = target.signal.version(of: region)
+            try target.store.checkUsable()
+            if !interrupts { try target.store.checkClaim(region) }
+            var head = try await target.readHead(region, entriesMax: max(1, entries), bytesMax: bytes)
+            if entries == 0 || !interrupts && target.board.isInterrupted(region) { head.entries = QueueEntries() }
+            let left = end - System.elapsedMilliseconds
+            guard head.entries.isEmpty, left > 0, !Task.isCancelled else {
+                let sent = SentBatch(queue: head.queue, entries: UInt32(head.entries.count), goneBefore: head.gone)
+                let members: Members = ["region": region, "epoch": target.store.epoch, "batch": sent.members]
+                return ControlMessage("ok", members, .entries(head.entries))
+            }
+            await target.signal.wait(for: region, after: version, atMost: left)
+        }
+    }
+}
+
+extension ReplayStore.Head {
+    /// Reads the answer to `batch`.
+    package init(_ answer: ControlMessage) throws(HoldfastError) {
+        let (sent, epoch) = try answer.read { (members) throws(JSONError) in
+            (try SentBatch(try members.required("batch")), try members.required("epoch", UInt64.self))
+        }
+        self.init(queue: sent.queue, gone: sent.goneBefore)
+        self.epoch = epoch
+        if case .entries(let entries) = answer.content { self.entries = entries }
+    }
+}
+
+extension Health {
+    /// The answer to `health`, with what the replays of this process know.
+    fileprivate func members(_ board: ReplayBoard) -> Members {
+        let rows = regions.map { region -> Members in
+            let replay = board.status(of: region.region)
+            return [
+                "region": region.region, "role": region.role.rawValue, "state": region.state.rawValue,
+                "entries": region.entries, "oldestMs": region.oldestMilliseconds, "dead": region.deadLetters,
+                "paused": region.isPaused, "needsResync": region.needsResync, "concerns": region.concerns,
+                "failures": replay?.failures, "lastError": replay?.lastError ?? replay?.storeError?.message,
+                "lastDeliveredAtMs": replay?.lastDeliveredAt,
+            ]
+        }
+        return [
+            "canServe": canServe, "isGood": isGood, "epoch": epoch, "actingPrimary": actingPrimary,
+            "concerns": concerns,
+            "regions": rows,
+        ]
+    }
+}
+
+extension HoldfastError {
+    /// The error for a request that a service has not begun, because it closes the connection.
+    static let serviceEnds = Self(
+        code: .closed,
+        message: "The service has closed this connection. Nothing was changed. Connect again, and repeat the request."
+    )
+}

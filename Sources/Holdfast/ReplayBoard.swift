@@ -1,0 +1,60 @@
+internal import Platform
+internal import RegionFailover
+internal import ReplayStore
+
+/// What the replays of a controller and the clients of its socket know of each other.
+package final class ReplayBoard: Sendable {
+    fileprivate struct Use: Hashable {
+        let region: RegionID
+        let interrupts: Bool
+    }
+
+    private let statuses = Lock<[RegionID: Lock<ReplayStatus>]>([:])
+    fileprivate let uses = Lock<Set<Use>>([])
+
+    package init() {}
+
+    /// The status of the replay that sends to a region; nil if none does.
+    func status(of region: RegionID) -> ReplayStatus? { statuses.withLock { $0[region] }?.withLock { $0 } }
+
+    /// Shows the status of a replay; nil removes it.
+    func show(_ status: Lock<ReplayStatus>?, of region: RegionID) { statuses.withLock { $0[region] = status } }
+
+    /// Whether a client takes the entries of a queue, so that nothing is to be sent from it meanwhile.
+    func isInterrupted(_ region: RegionID) -> Bool {
+        uses.withLock { $0.contains(Use(region: region, interrupts: true)) }
+    }
+
+    /// Gives a client the batches of a queue, until the result is released.
+    ///
+    /// `interrupts`: Whether the client takes the entries away, as `holdfast drain` does, instead of sending them.
+    func lend(_ region: RegionID, interrupts: Bool, _ signal: QueueSignal) throws(HoldfastError) -> QueueLoan {
+        let use = Use(region: region, interrupts: interrupts)
+        guard uses.withLock({ $0.insert(use).inserted }) else {
+            throw HoldfastError(
+                code: .replayerActive,
+                message: "Another client of the service reads the batches of region '\(region)'. End that one first.",
+                region: region
+            )
+        }
+        return QueueLoan(self, use, signal)
+    }
+}
+
+/// The right of a client to the batches of a queue, until this object is released.
+final class QueueLoan: Sendable {
+    private let board: ReplayBoard
+    private let use: ReplayBoard.Use
+    private let signal: QueueSignal
+
+    fileprivate init(_ board: ReplayBoard, _ use: ReplayBoard.Use, _ signal: QueueSignal) {
+        (self.board, self.use, self.signal) = (board, use, signal)
+    }
+
+    var interrupts: Bool { use.interrupts }
+
+    deinit {
+        board.uses.withLock { _ = $0.remove(use) }
+        signal.wake(use.region)
+    }
+}

@@ -1,0 +1,88 @@
+internal import RegionFailover
+internal import ReplayFormat
+package import ReplayStore
+
+extension HoldfastError {
+    /// The error as one JSON object, with only the members that are set.
+    package var json: JSON { .object([("error", .object(members))]) }
+
+    package var members: [(String, JSON)] {
+        JSON.members([
+            "code": .string(code.description), "region": region.map { .string($0.rawValue) },
+            "message": .string(message), "role": role.map { .string($0.rawValue) },
+            "state": state.map { .string($0.rawValue) }, "attempted": attempted.map { .string($0) },
+            (code == .staleEpoch ? "current" : "count"): count.map { .unsigned($0) },
+            (code == .full || code == .tooLarge ? "limit" : "field"): field.map { .string($0) },
+            "index": index.map { .integer(Int64($0)) }, "origin": identity.map { .string($0.origin.rawValue) },
+            "incarnation": identity.map { .unsigned($0.incarnation) },
+            "sequence": identity.map { .unsigned($0.sequence) },
+            "floor": floor.map {
+                .object([("incarnation", .unsigned($0.incarnation)), ("sequence", .unsigned($0.sequence))])
+            }, "path": path.map { .string($0) }, "systemCall": systemCall.map { .string($0) },
+        ])
+    }
+}
+
+// MARK: - Between processes
+
+extension HoldfastError {
+    /// All that another process needs to treat the error as its own, but for the path, which can differ there.
+    package var allMembers: Members {
+        let marks = text.parts.contains { $0.meaning != nil }
+        let more: Members = [
+            "neverFits": neverFits ? true : nil, "cause": cause?.description, "reason": reason?.rawValue,
+            "parts": marks ? text.parts.map { Self.members(of: $0.words, $0.meaning) } : nil,
+        ]
+        return Members(members.filter { $0.0 != "path" } + more.all)
+    }
+
+    /// Reads ``allMembers``; the code of a newer version becomes `unknownCommand`.
+    package init(_ members: Members) throws(JSONError) {
+        var parts: [(words: String, meaning: ErrorText.Meaning?)] = []
+        let whole: Members = ["words": try members.required("message", String.self)]
+        for part in try members.optional("parts", [Members].self) ?? [whole] {
+            parts.append((try part.required("words"), try Self.meaning(part)))
+        }
+        let code = Code(name: try members.required("code")) ?? .unknownCommand
+        self.init(code: code, text: ErrorText(parts: parts), region: try members.optional("region"))
+        role = try members.choice("role", by: \.rawValue)
+        state = try members.choice("state", by: \.rawValue)
+        attempted = try members.optional("attempted")
+        count = try members.optional(code == .staleEpoch ? "current" : "count")
+        field = try members.optional(code == .full || code == .tooLarge ? "limit" : "field")
+        index = try members.optional("index")
+        systemCall = try members.optional("systemCall")
+        neverFits = try members.optional("neverFits") ?? false
+        cause = try members.optional("cause").flatMap(Code.init(name:))
+        reason = try members.optional("reason").flatMap(Reason.init(rawValue:))
+        guard let origin: RegionID = try members.optional("origin") else { return }
+        func identity(_ members: Members) throws(JSONError) -> WriteIdentity {
+            WriteIdentity(
+                origin: origin,
+                incarnation: try members.required("incarnation"),
+                sequence: try members.required("sequence")
+            )
+        }
+        self.identity = try identity(members)
+        if let floor: Members = try members.optional("floor") { self.floor = try identity(floor) }
+    }
+
+    private static func members(of words: String, _ meaning: ErrorText.Meaning?) -> Members {
+        switch meaning {
+        case nil: ["words": words]
+        case .difference(let index)?: ["words": words, "meaning": "difference", "index": index]
+        case let plain?: ["words": words, "meaning": "\(plain)"]
+        }
+    }
+
+    private static func meaning(_ part: Members) throws(JSONError) -> ErrorText.Meaning? {
+        switch try part.optional("meaning", String.self) {
+        case "difference": .difference(from: try part.required("index"))
+        case "owner": .owner
+        case "nothingQueued": .nothingQueued
+        case "place": .place
+        case "advice": .advice
+        default: nil
+        }
+    }
+}

@@ -1,0 +1,78 @@
+package import RegionFailover
+package import ReplayFormat
+package import ReplayStore
+
+// The receipts and the settings of a queue, as the HTTP API and the control socket have them.
+
+extension AppendReceipt: JSONValue {
+    package var json: JSON {
+        .object([
+            ("region", region.json), ("accepted", accepted.json), ("first", first.json),
+            ("duplicates", duplicates.json),
+            ("dropped", dropped.json),
+        ])
+    }
+
+    /// Reads a receipt, but for its events and its durability.
+    package init(_ members: Members) throws(JSONError) {
+        let first: UInt64 = try members.required("first")
+        let (end, overflow) = first.addingReportingOverflow(try members.required("accepted"))
+        guard first > 0, !overflow else { throw JSONError("the positions of a receipt are invalid") }
+        self.init(
+            region: try members.required("region"),
+            positions: first..<end,
+            duplicates: try members.required("duplicates"),
+            dropped: try members.required("dropped"),
+            durability: .applied,
+            events: []
+        )
+    }
+}
+
+extension QueueLimits {
+    package var members: Members {
+        [
+            "entries": entriesMax, "bytes": bytesMax, "ageMs": ageMaxMilliseconds, "overflow": overflow.name,
+            "sharePercent": sharePercent,
+        ]
+    }
+
+    package init(_ members: Members) throws(JSONError) {
+        self.init(
+            entriesMax: try members.optional("entries"),
+            bytesMax: try members.optional("bytes"),
+            ageMaxMilliseconds: try members.optional("ageMs"),
+            overflow: try members.choice("overflow", by: \.name) ?? .reject,
+            sharePercent: try members.optional("sharePercent")
+        )
+    }
+}
+
+extension ReplaySettings {
+    /// The settings, with the same names as in the output of `holdfast region replay`.
+    package func members(_ region: RegionID) -> Members {
+        Members([
+            ("region", region.json), ("batchEntries", batchEntriesMax.json), ("batchBytes", batchBytesMax.json),
+            ("rate", entriesPerSecondMax.json), ("bytesRate", bytesPerSecondMax.json),
+            ("timeoutMs", timeoutMilliseconds.json), ("attemptsMax", attemptsMax.json),
+            ("exhausted", exhaustion.name.json),
+            ("backoffBaseMs", backoffBaseMilliseconds.json), ("backoffMaxMs", backoffMaxMilliseconds.json),
+        ])
+    }
+
+    /// Reads settings; those that are absent get their default.
+    package init(_ members: Members) throws(JSONError) {
+        let usual = Self.standard
+        self.init(
+            batchEntriesMax: try members.optional("batchEntries") ?? usual.batchEntriesMax,
+            batchBytesMax: try members.optional("batchBytes") ?? usual.batchBytesMax,
+            entriesPerSecondMax: try members.optional("rate"),
+            bytesPerSecondMax: try members.optional("bytesRate"),
+            timeoutMilliseconds: try members.optional("timeoutMs") ?? usual.timeoutMilliseconds,
+            backoffBaseMilliseconds: try members.optional("backoffBaseMs") ?? usual.backoffBaseMilliseconds,
+            backoffMaxMilliseconds: try members.optional("backoffMaxMs") ?? usual.backoffMaxMilliseconds,
+            attemptsMax: try members.optional("attemptsMax"),
+            exhaustion: try members.choice("exhausted", by: \.name) ?? usual.exhaustion
+        )
+    }
+}

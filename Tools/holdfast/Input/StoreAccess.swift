@@ -1,0 +1,212 @@
+import Dispatch
+import Holdfast
+import Platform
+import TextFormats
+import Zstd
+
+/// Executes requests for a store: in this process, or in the service that has the store open.
+private protocol Control: StoreReading {
+    /// The store's time.
+    var now: Timestamp { get }
+
+    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage
+    func close() async
+}
+
+/// A store that a verb changes, whether or not a service has it open.
+final class StoreAccess: StoreReading {
+    let path: String
+    private let control: Lock<any Control>
+
+    /// Connects to the store's service, or opens the store; waits for other processes as long as ``WaitOption`` says.
+    ///
+    /// `endsBySignals`: Whether a signal ends the process during that wait.
+    init(_ path: String, endsBySignals: Bool = true) async throws(HoldfastError) {
+        self.path = path
+        control = Lock(try await Self.reach(path, endsBySignals: endsBySignals))
+    }
+
+    private var present: any Control { control.withLock { $0 } }
+
+    /// Whether this process has the store open, so that others must wait.
+    var isOwn: Bool { present is OwnControl }
+    var now: Timestamp { present.now }
+    var codec: FrameCodec { present.codec }
+
+    func close() async { await present.close() }
+
+    func read<Value: Sendable>(
+        _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
+    ) async throws(HoldfastError) -> Value {
+        try await reaching { (control) throws(HoldfastError) in try await control.read(body) }
+    }
+
+    func state() async throws(HoldfastError) -> StoreState {
+        try await read { (view) throws(HoldfastError) in try StoreState(view) }
+    }
+
+    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+        try await reaching { (control) throws(HoldfastError) in try await control.answer(request) }
+    }
+
+    /// Executes a command as the controller's call for it does.
+    ///
+    /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
+    @discardableResult
+    func execute(_ command: FailoverCommand, adding puts: [Int] = []) async throws(HoldfastError) -> FailoverOutcome {
+        guard var request = ControlMessage(command) else { preconditionFailure("no verb gives the command \(command)") }
+        if !puts.isEmpty { request.members.all.append(("rowBytes", puts.json)) }
+        return try FailoverOutcome(try await answer(request))
+    }
+
+    /// The entries at the head of a queue, which no other client gets from now on.
+    ///
+    /// `interrupts`: Whether the service stops sending the queue meanwhile; otherwise this throws if it sends it.
+    func head(of region: RegionID, entriesMax: Int, bytesMax: Int, interrupts: Bool = false) async throws(HoldfastError)
+        -> ReplayStore.Head
+    {
+        // While a drain interrupts this client, it gets no entries: the wait keeps it from asking all the time.
+        let members: Members = [
+            "region": region, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
+            "waitMs": interrupts || isOwn || entriesMax == 0 ? 0 : 100,
+        ]
+        return try ReplayStore.Head(try await answer(ControlMessage("batch", members)))
+    }
+
+    // MARK: Finding the store
+
+    /// Runs `body`, and again if the service has ended the connection before it began.
+    private func reaching<Value>(_ body: (any Control) async throws(HoldfastError) -> Value) async throws(HoldfastError)
+        -> Value
+    {
+        while true {
+            let control = present
+            do throws(HoldfastError) {
+                return try await body(control)
+            } catch {
+                guard error.code == .closed, control is ServiceControl, !Task.isCancelled else { throw error }
+            }
+            // A service that restarts would fail if this process took the store's lock meanwhile.
+            let end = System.elapsedMilliseconds + WaitOption.milliseconds
+            while !ControlClient.isListening(in: StoreLocation(path).socket), System.elapsedMilliseconds < end,
+                await Self.pause()
+            {}
+            let next = try await Self.reach(path, endsBySignals: false)
+            self.control.withLock { $0 = next }
+        }
+    }
+
+    /// Waits for a moment; false if the task is cancelled.
+    private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(20))) != nil }
+
+    private static func reach(_ path: String, endsBySignals: Bool) async throws(HoldfastError) -> any Control {
+        let end = System.elapsedMilliseconds + WaitOption.milliseconds
+        var mayWait = WaitOption.isOn
+        while true {
+            let place = StoreLocation(path)
+            do throws(HoldfastError) {
+                if let service = try await ServiceControl.connect(path) { return service }
+            } catch {
+                guard error.code == .closed || error.code == .overloaded, System.elapsedMilliseconds < end,
+                    await pause()
+                else { throw error.at(place.store) }
+                continue
+            }
+            do throws(HoldfastError) {
+                return OwnControl(try await RegionFailoverController.open(at: place.store, options: .tool))
+            } catch {
+                guard error.code == .inUse, mayWait else { throw error }
+            }
+            // The other process may be a service that is just opening the store.
+            try await onQueue(DispatchQueue(label: "holdfast.wait")) { () throws(HoldfastError) in
+                try WaitOption.reserve(place.store, endsBySignals: endsBySignals) {
+                    ControlClient.isListening(in: place.socket)
+                }
+            }.get()
+            mayWait = ControlClient.isListening(in: place.socket)
+        }
+    }
+}
+
+/// Runs `body` on a queue: the few threads that run tasks must not be blocked.
+private func onQueue<Value: Sendable>(
+    _ queue: DispatchQueue,
+    _ body: @escaping @Sendable () throws(HoldfastError) -> Value
+) async -> Result<Value, HoldfastError> {
+    await withCheckedContinuation { waiting in queue.async { waiting.resume(returning: Result(catching: body)) } }
+}
+
+/// A store that this process has opened.
+private struct OwnControl: Control {
+    private let controller: RegionFailoverController
+    private let session: ControlSession
+
+    init(_ controller: RegionFailoverController) {
+        self.controller = controller
+        session = ControlSession(by: "the tool") { OwnQueues(controller) }
+    }
+
+    var now: Timestamp { controller.now }
+    var codec: FrameCodec { OwnQueues(controller).store.codec }
+
+    func read<Value: Sendable>(
+        _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
+    ) async throws(HoldfastError) -> Value {
+        try await OwnQueues(controller).read(body)
+    }
+
+    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+        try await session.answer(request)
+    }
+
+    func close() async { await controller.close() }
+}
+
+/// A store that a service has open: changes go to its socket, and reads to its files.
+private struct ServiceControl: Control {
+    let codec: FrameCodec
+    private let path: String
+    private let client: ControlClient
+    /// Runs one call of the client at a time.
+    private let queue: DispatchQueue
+
+    /// Returns nil if no service listens.
+    static func connect(_ path: String) async throws(HoldfastError) -> Self? {
+        let (place, queue) = (StoreLocation(path), DispatchQueue(label: "holdfast.client"))
+        return try await onQueue(queue) { () throws(HoldfastError) in
+            var codec: FrameCodec?
+            // A busy service needs a moment, also with `--wait 0s`.
+            let client = try ControlClient(in: place.socket, within: max(WaitOption.milliseconds, 5000)) {
+                () throws(HoldfastError) in
+                let reader = try StoreReader.open(place.store)
+                codec = reader.codec
+                return try reader.look { (view) throws(HoldfastError) in view.superblock.store }
+            }
+            guard let client, let codec else { return nil }
+            return Self(codec: codec, path: path, client: client, queue: queue)
+        }.get()
+    }
+
+    var now: Timestamp { client.now }
+
+    func read<Value: Sendable>(
+        _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
+    ) async throws(HoldfastError) -> Value {
+        if client.isReplica { _ = try await answer(ControlMessage("look")) }
+        return try StoreReader.open(StoreLocation(path).store).look(body)
+    }
+
+    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+        try await withTaskCancellationHandler {
+            await onQueue(queue) { () throws(HoldfastError) in try client.ask(request) }
+        } onCancel: {
+            client.end()
+        }.get()
+    }
+
+    func close() async {
+        // The next verb may read the replica's files. If this fails, they have the change a second later.
+        if client.isReplica { _ = try? await answer(ControlMessage("look")) }
+        client.end()
+    }
+}
