@@ -268,7 +268,8 @@ extension CallCollector {
         /// thread runs it.
         mutating func lead() -> Work? {
             guard canBeLed, !isRunning, count >= expected, bytes < AppendCall.shortBytesMax else { return nil }
-            return take()
+            // Those requests would wait for this transaction, and each would then get one of its own.
+            return SocketLoop.hasWaitingJobs ? nil : take()
         }
 
         /// Notes that a transaction has ended.
