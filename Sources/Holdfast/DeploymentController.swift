@@ -12,7 +12,8 @@ public protocol DeploymentController: Sendable {
     /// Demotes the acting primary, and promotes the best secondary.
     ///
     /// ``RegionFailoverController/plan()`` says which region that is, and what it lacks. Outstanding writes and dead
-    /// letters do not prevent a promotion: ``Promotion/pending`` has their number.
+    /// letters do not prevent a promotion: ``Promotion/pending`` has their number. With leases, the call first waits
+    /// until those of the old primary have ended: <doc:Leases>.
     ///
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
@@ -42,20 +43,80 @@ public protocol DeploymentController: Sendable {
         ifEpoch: UInt64?
     ) async throws(HoldfastError) -> Promotion
 
-    /// Replaces the live acting primary with a live secondary whose queue is empty.
+    /// Demotes the acting primary as the other calls do, and says why it waits.
     ///
-    /// Dead letters do not prevent this, although the region has not received them: ``Promotion/pending`` has their
+    /// - Parameters:
+    ///   - failed: The acting primary, in any state of health.
+    ///   - successor: A secondary; nil for the best one.
+    ///   - force: Whether the successor may be silent, or in no tier.
+    ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
+    ///   - progress: Called once a second while the old primary can have a lease.
+    /// - Returns: Both regions and the new epoch.
+    /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition` or `noSecondaryAvailable`.
+    @discardableResult
+    func demoteAndPromote(
+        _ failed: RegionID,
+        to successor: RegionID?,
+        force: Bool,
+        ifEpoch: UInt64?,
+        progress: @escaping (LeadProgress) -> Void
+    ) async throws(HoldfastError) -> Promotion
+
+    /// Finishes a failover without waiting for the leases, because the old primary is switched off.
+    ///
+    /// - Parameters:
+    ///   - failed: The acting primary.
+    ///   - closing: The number of the failover's ``Closing``. Make sure that the region is off after you have seen it:
+    ///     before that, the region could come back and get another lease.
+    /// - Returns: Both regions and the new epoch.
+    /// - Throws: ``HoldfastError``, with `illegalTransition` or `noSecondaryAvailable`.
+    @discardableResult
+    func demoteAndPromote(_ failed: RegionID, primaryIsOff closing: UInt64) async throws(HoldfastError) -> Promotion
+
+    /// Replaces the live acting primary with a live secondary, once that has received every write.
+    ///
+    /// This works under load, while a replay sends the region's queue: see <doc:Leases>. Without leases and without such a
+    /// replay, the queue must be empty.
+    ///
+    /// Without leases, dead letters do not prevent this, although the region has not received them: ``Promotion/pending`` has their
     /// number. Queue them again with ``RegionFailoverController/retryDeadLetters(_:_:)``, or drop them with
     /// ``RegionFailoverController/dropDeadLetters(_:_:)``.
     ///
     /// - Parameters:
-    ///   - region: A live secondary whose queue is empty.
+    ///   - region: A live secondary.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
     /// - Returns: Both regions, the new epoch and the events.
     /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition`, `replayPending`
     ///   or `needsResync`.
     @discardableResult
     func switchover(to region: RegionID, ifEpoch: UInt64?) async throws(HoldfastError) -> Promotion
+
+    /// Switches over as the other call does, and says why it waits.
+    ///
+    /// - Parameters:
+    ///   - region: A live secondary.
+    ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
+    ///   - withinMilliseconds: How long writers may wait after the leases have ended; then the old primary goes on. Before
+    ///     they are stopped, the call gives up if the region has not gained for this time.
+    ///   - progress: Called when the reason of the wait changes, and once a second.
+    /// - Returns: Both regions, the new epoch, and how long the old primary was closed.
+    /// - Throws: ``HoldfastError``, as the other call, or `cancelled`.
+    @discardableResult
+    func switchover(
+        to region: RegionID,
+        ifEpoch: UInt64?,
+        withinMilliseconds: Int64,
+        progress: @escaping (LeadProgress) -> Void
+    ) async throws(HoldfastError) -> Promotion
+
+    /// Answers the request of a ``LeadKeeper``, and counts it as a heartbeat of its region.
+    ///
+    /// - Returns: A lease if the region leads, and no change is under way; otherwise the reason.
+    /// - Throws: ``HoldfastError``, with `unknownRegion`.
+    func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease
+
+    /// The present lead, and then each later one, until the store is closed; a slow reader gets only the newest.
+    var leads: AsyncStream<Lead> { get }
 
     /// Readmits a recovering region as a healthy secondary.
     ///

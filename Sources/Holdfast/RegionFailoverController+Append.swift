@@ -2,6 +2,7 @@ private import Platform
 public import RegionFailover
 public import ReplayFormat
 public import ReplayStore
+internal import Synchronization
 
 // The calls that queue writes for regions that have not received them.
 
@@ -150,6 +151,7 @@ extension RegionFailoverController {
         _ waitMilliseconds: Int64
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try AppendCall.checkRegions(regions)
+        if leases.handovers.load(ordering: .relaxed) > 0 { await OwnQueues(self).waitOutHandover(to: regions) }
         guard waitMilliseconds > 0 else {
             return try await store.append(writes, new: new, to: regions, ifEpoch: ifEpoch, at: clock.now)
         }

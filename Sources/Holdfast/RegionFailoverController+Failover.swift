@@ -43,7 +43,8 @@ extension RegionFailoverController {
     /// gauges. If it fails, ``health()`` has the error.
     ///
     /// Call it a few times within `suspectAfterMilliseconds`, or use ``run()``. With `automaticFailover`, a suspect
-    /// acting primary is demoted in the same transaction, if another region can take over.
+    /// acting primary is demoted in the same transaction, if another region can take over. With leases it is
+    /// closed instead, and the first tick or lease request after the wait promotes.
     ///
     /// - Returns: The events of the regions that became suspect or failed or lost entries, and of a promotion.
     /// - Throws: ``HoldfastError``, with `closed`, `poisoned` or `ioFailed`.
@@ -63,7 +64,7 @@ extension RegionFailoverController {
 
     private func tickOnce() async throws(HoldfastError) -> [FailoverEvent] {
         try store.checkUsable()
-        let expired = try await lookAtQueues()
+        let expired = try await lookAtQueues() + endOverdueClosing()
         let interval = configuration.suspectAfterMilliseconds / 4
         let clock = clock
         let isDue = failover.millisecondsSinceStored(now: clock.now) >= max(1, interval)
@@ -76,7 +77,20 @@ extension RegionFailoverController {
                 .events(try machine.tickAndReplace(pending, now: now))
             }
         }
-        return expired + tell(outcome, by: "the failure detector").events
+        // The wait of a new closing begins now.
+        return expired + tell(outcome, by: "the failure detector").events + (try await endOverdueClosing())
+    }
+
+    /// Ends a closing that nobody drives, and returns the events of its promotion.
+    func endOverdueClosing() async throws(HoldfastError) -> [FailoverEvent] {
+        guard let step = leases.overdueStep(failover.committed, now: now) else { return [] }
+        do throws(HoldfastError) {
+            return try await execute(step, by: "the failure detector").events
+        } catch {
+            // Another task has ended it.
+            guard error.code == .illegalTransition else { throw error }
+            return []
+        }
     }
 
     /// Updates the gauges of the queues, and drops entries that are too old.
@@ -124,7 +138,7 @@ extension RegionFailoverController {
 extension RegionFailoverController: DeploymentController {
     @discardableResult
     public func demoteAndPromote(_ failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await execute(.demoteAndPromote(failed, ifEpoch: ifEpoch)).promotion
+        try await LeadChange(OwnQueues(self)).run(.demoteAndPromote(failed, ifEpoch: ifEpoch))
     }
 
     @discardableResult
@@ -134,13 +148,52 @@ extension RegionFailoverController: DeploymentController {
         force: Bool = false,
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> Promotion {
-        try await execute(.replacePrimary(failed, with: successor, force: force, ifEpoch: ifEpoch)).promotion
+        try await LeadChange(OwnQueues(self)).run(.failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch))
+    }
+
+    @discardableResult
+    public func demoteAndPromote(
+        _ failed: RegionID,
+        to successor: RegionID? = nil,
+        force: Bool = false,
+        ifEpoch: UInt64? = nil,
+        progress: @escaping (LeadProgress) -> Void
+    ) async throws(HoldfastError) -> Promotion {
+        try await LeadChange(OwnQueues(self), progress: progress).run(
+            .failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch)
+        )
+    }
+
+    @discardableResult
+    public func demoteAndPromote(_ failed: RegionID, primaryIsOff closing: UInt64) async throws(HoldfastError)
+        -> Promotion
+    {
+        try await LeadChange(OwnQueues(self)).finishAtOnce(closing, of: failed)
     }
 
     @discardableResult
     public func switchover(to region: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await execute(.switchover(region, ifEpoch: ifEpoch)).promotion
+        try await LeadChange(OwnQueues(self)).run(.switchover(region, ifEpoch: ifEpoch))
     }
+
+    @discardableResult
+    public func switchover(
+        to region: RegionID,
+        ifEpoch: UInt64? = nil,
+        withinMilliseconds: Int64 = 5000,
+        progress: @escaping (LeadProgress) -> Void
+    ) async throws(HoldfastError) -> Promotion {
+        try await LeadChange(OwnQueues(self), progress: progress).run(
+            .switchover(region, ifEpoch: ifEpoch),
+            within: withinMilliseconds
+        )
+    }
+
+    public func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease {
+        try await OwnQueues(self).lease(request)
+    }
+
+    public var leads: AsyncStream<Lead> { OwnQueues(self).leads }
 
     @discardableResult
     public func readmit(
@@ -211,6 +264,7 @@ extension RegionFailoverController {
 
     private func tell(_ outcome: FailoverOutcome, by caller: String) -> FailoverOutcome {
         for event in outcome.events { store.options.logger.lead(event, by: caller) }
+        if outcome.events.contains(where: { $0.lead != nil }) { leases.promotions.wakeAll() }
         return outcome
     }
 }
@@ -225,6 +279,12 @@ extension FailoverMachine {
         let primary = try status(of: actingPrimary)
         guard configuration.automaticFailover, primary.state == .suspect else { return events }
         do throws(FailoverError) {
+            if leases.needsClosing {
+                if leases.closing?.isHandover ?? true {
+                    _ = try closeForFailover(of: primary.region, .automaticFailover, now: now)
+                }
+                return events
+            }
             return events + (try demoteAndPromote(primary.region, ifEpoch: nil, pending: pending, now: now).events)
         } catch {
             // No region can take over: the primary stays suspect, and the next tick tries again.

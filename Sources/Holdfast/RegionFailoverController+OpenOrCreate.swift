@@ -148,6 +148,7 @@ extension FailoverConfiguration {
         compare("suspectAfterMilliseconds", \.suspectAfterMilliseconds) { "\($0)" }
         compare("historyCapacity", \.historyCapacity) { "\($0)" }
         compare("automaticFailover", \.automaticFailover) { "\($0)" }
+        compare("leaseMilliseconds", \.leaseMilliseconds) { $0.map { "\($0)" } ?? "none" }
         // If the program leaves it out, `run()` sets it.
         if wanted.detectorPauseAfterMilliseconds != nil {
             compare("detectorPauseAfterMilliseconds", \.detectorPauseAfterMilliseconds) { $0.map { "\($0)" } ?? "none" }

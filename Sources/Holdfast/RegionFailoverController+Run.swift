@@ -63,7 +63,8 @@ extension RegionFailoverController {
                 }
                 failed = error
             }
-            let interval = max(1, configuration.suspectAfterMilliseconds / 4)
+            // Nobody writes during a closing, so end it soon.
+            let interval = max(1, min(configuration.suspectAfterMilliseconds / 4, closing == nil ? .max : 50))
             // The only possible error is a cancellation, which is checked next.
             try? await Task.sleep(for: .milliseconds(interval))
             if Task.isCancelled { return nil }

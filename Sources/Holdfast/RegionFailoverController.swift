@@ -21,6 +21,7 @@ public final class RegionFailoverController: Sendable {
     let line = AppendLine()
     let gauges = QueueGauges()
     let board = ReplayBoard()
+    let leases: LeaseBook
     private let server = Lock<ControlServer?>(nil)
     private let lastTickFailure = Lock<HoldfastError?>(nil)
 
@@ -28,6 +29,7 @@ public final class RegionFailoverController: Sendable {
         self.store = store
         self.failover = failover
         self.clock = clock
+        leases = LeaseBook(clock.source)
         guard store.options.listens else { return }
         let data = store.path + "/" + DataFile.name
         let started = ControlServer.start(in: store.path, beside: data, store.options.logger) { [weak self] in
@@ -132,6 +134,11 @@ public final class RegionFailoverController: Sendable {
                 throw damaged
             }
             machine.resume(now: clock.now)
+            // The process that drove a handover has ended. A failover is finished after another full wait.
+            if let closing = machine.leases.closing, closing.isHandover {
+                try? machine.withdrawClosing(closing.number)
+                transaction.touch()
+            }
             let state = FailoverState(machine, stored: stored, time: clock)
             transaction.core.failover = state
             return (state, clock)
@@ -163,6 +170,9 @@ public final class RegionFailoverController: Sendable {
 
     /// The region that accepts writes.
     public var actingPrimary: RegionID { failover.committed.actingPrimary }
+
+    /// The change of the acting primary that is under way; nil if there is none.
+    public var closing: Closing? { failover.committed.leases.closing }
 
     /// Every region's role, state and last-seen time, in byte order of the names.
     public var statuses: [RegionStatus] { failover.committed.statuses }

@@ -25,6 +25,9 @@ package final class ReplayBoard: Sendable {
         uses.withLock { $0.contains(Use(region: region, interrupts: true)) }
     }
 
+    /// Whether a client sends a queue.
+    func isLent(_ region: RegionID) -> Bool { uses.withLock { $0.contains(Use(region: region, interrupts: false)) } }
+
     /// Gives a client the batches of a queue, until the result is released.
     ///
     /// `interrupts`: Whether the client takes the entries away, as `holdfast drain` does, instead of sending them.

@@ -140,7 +140,7 @@ package struct OwnQueues: StoreQueues {
 extension QueueSignal {
     /// Returns when a queue has changed since `version`, or after `milliseconds`.
     package func wait(
-        for region: RegionID,
+        for region: RegionID?,
         after version: UInt64,
         atMost milliseconds: Int64,
         by time: any TimeSource = SystemTime()

@@ -8,7 +8,7 @@ public import ReplayStore
 extension ReplicatedController: DeploymentController {
     @discardableResult
     public func demoteAndPromote(_ failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await execute(.demoteAndPromote(failed, ifEpoch: ifEpoch)).promotion
+        try await LeadChange(ReplicatedQueues(self)).run(.demoteAndPromote(failed, ifEpoch: ifEpoch))
     }
 
     @discardableResult
@@ -18,19 +18,54 @@ extension ReplicatedController: DeploymentController {
         force: Bool = false,
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> Promotion {
-        try await requireNewRules(
-            for: "demoteAndPromote",
-            of: successor,
-            "nobody can name the next primary",
-            otherwise: ", or leave out the region's name: the plan says which region leads then"
+        try await LeadChange(ReplicatedQueues(self)).run(
+            .failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch)
         )
-        return try await execute(.replacePrimary(failed, with: successor, force: force, ifEpoch: ifEpoch)).promotion
+    }
+
+    @discardableResult
+    public func demoteAndPromote(
+        _ failed: RegionID,
+        to successor: RegionID? = nil,
+        force: Bool = false,
+        ifEpoch: UInt64? = nil,
+        progress: @escaping (LeadProgress) -> Void
+    ) async throws(HoldfastError) -> Promotion {
+        try await LeadChange(ReplicatedQueues(self), progress: progress).run(
+            .failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch)
+        )
+    }
+
+    @discardableResult
+    public func demoteAndPromote(_ failed: RegionID, primaryIsOff closing: UInt64) async throws(HoldfastError)
+        -> Promotion
+    {
+        try await LeadChange(ReplicatedQueues(self)).finishAtOnce(closing, of: failed)
     }
 
     @discardableResult
     public func switchover(to region: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await execute(.switchover(region, ifEpoch: ifEpoch)).promotion
+        try await LeadChange(ReplicatedQueues(self)).run(.switchover(region, ifEpoch: ifEpoch))
     }
+
+    @discardableResult
+    public func switchover(
+        to region: RegionID,
+        ifEpoch: UInt64? = nil,
+        withinMilliseconds: Int64 = 5000,
+        progress: @escaping (LeadProgress) -> Void
+    ) async throws(HoldfastError) -> Promotion {
+        try await LeadChange(ReplicatedQueues(self), progress: progress).run(
+            .switchover(region, ifEpoch: ifEpoch),
+            within: withinMilliseconds
+        )
+    }
+
+    public func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease {
+        try await ReplicatedQueues(self).lease(request)
+    }
+
+    public var leads: AsyncStream<Lead> { ReplicatedQueues(self).leads }
 
     @discardableResult
     public func readmit(
@@ -53,6 +88,9 @@ extension ReplicatedController: DeploymentController {
         // The command has no field for the first primary.
         configuration.local = configuration.firstPrimary ?? configuration.local
         if replica.stateMachine.machine == nil { try await startWithNewestRules() }
+        if configuration.leaseMilliseconds != nil {
+            try await requireNewRules(for: "configure", of: nil, "there are no leases")
+        }
         return try await execute(.configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)).events
     }
 

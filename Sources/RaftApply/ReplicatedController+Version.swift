@@ -14,7 +14,7 @@ extension ReplicatedController {
     /// | version | rule |
     /// |---|---|
     /// | 2 | A write that differs from the queued write of the same identity is refused with `identityConflict`. An equal one is a duplicate, however old its identity is |
-    /// | 3 | A failover prefers regions that are not behind, and can be given the next primary. The tool can drain a queue, and drop what exceeds its limits |
+    /// | 3 | A failover prefers regions that are not behind, and can be given the next primary. The tool can drain a queue, and drop what exceeds its limits. Leases, and a switchover under load |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
     ///   error of the proposal, such as `outcomeUnknown`.

@@ -102,6 +102,7 @@ public final class ReplicatedController: Sendable {
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try AppendCall.check(writes, to: regions)
+        await ReplicatedQueues(self).waitOutHandover(to: regions)
         return try await appends.append(writes, to: SharedAppends.Target(regions: regions, ifEpoch: ifEpoch))
     }
 

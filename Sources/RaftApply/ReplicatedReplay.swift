@@ -49,7 +49,7 @@ struct ReplicatedQueues: StoreQueues {
     let controller: ReplicatedController
     let replica: Replica
     /// Called with each change of the acting primary that a client of the control socket has caused.
-    var promoted: @Sendable (Promotion) -> Void = { _ in }
+    var promoted: (@Sendable (Promotion) -> Void)?
 
     init(_ controller: ReplicatedController) {
         self.controller = controller

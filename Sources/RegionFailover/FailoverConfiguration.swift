@@ -6,6 +6,10 @@ public struct FailoverConfiguration: Sendable, Hashable {
     public static let historyCapacityMax = 1_000_000
     /// The longest silence or detector pause that can be configured: 366 days, in milliseconds.
     public static let silenceMillisecondsMax: Int64 = 366 * 24 * 60 * 60 * 1000
+    /// The shortest and the longest lease, in milliseconds: up to an hour.
+    public static let leaseMillisecondsRange: ClosedRange<Int64> = 4...3_600_000
+    /// The lease's name in errors.
+    package static let leaseField = "leaseMs"
 
     /// The region in which the controller runs.
     ///
@@ -43,6 +47,11 @@ public struct FailoverConfiguration: Sendable, Hashable {
     ///
     /// The machine never does. This is safe only with a replicated log or with a single controller.
     public var automaticFailover: Bool
+    /// How long the acting primary may write after it has asked, in milliseconds; nil, the default, turns leases off.
+    ///
+    /// With leases, each change of the acting primary waits for this time and a quarter, so that no two regions write at
+    /// once. Choose at least five round trips to the controller.
+    public var leaseMilliseconds: Int64?
 
     /// Creates a configuration without checking it.
     ///
@@ -90,7 +99,8 @@ public struct FailoverConfiguration: Sendable, Hashable {
     /// Checks every limit and every name.
     ///
     /// - Throws: ``FailoverError/Code-swift.struct/invalidConfiguration`` with the first field that is wrong:
-    ///   `regions`, `local`, `firstPrimary`, `tiers`, `suspectAfterMs`, `historyCapacity` or `detectorPauseAfterMs`.
+    ///   `regions`, `local`, `firstPrimary`, `tiers`, `suspectAfterMs`, `historyCapacity`, `leaseMs` or
+    ///   `detectorPauseAfterMs`.
     public func validate() throws(FailoverError) {
         try validateRegions()
         try validateTiers()
@@ -180,6 +190,13 @@ extension FailoverConfiguration {
             throw .invalidConfiguration(
                 field: "historyCapacity",
                 "historyCapacity is \(historyCapacity); it must be 0 to \(Self.historyCapacityMax) events."
+            )
+        }
+        if let leaseMilliseconds, !Self.leaseMillisecondsRange.contains(leaseMilliseconds) {
+            let (least, most) = (Self.leaseMillisecondsRange.lowerBound, Self.leaseMillisecondsRange.upperBound)
+            throw .invalidConfiguration(
+                field: Self.leaseField,
+                "The lease is \(leaseMilliseconds) ms; it must be \(least) to \(most) ms, or left out."
             )
         }
         guard let pause = detectorPauseAfterMilliseconds else { return }

@@ -97,6 +97,8 @@ public struct Promotion: Sendable, Hashable {
     public var epoch: UInt64
     /// What happened, in order.
     public var events: [FailoverEvent]
+    /// How long the old primary was closed before the promotion, in milliseconds; nil if the change took one step.
+    public var closedMilliseconds: Int64?
 
     /// Creates a promotion.
     ///

@@ -14,6 +14,8 @@ extension FailoverMachine {
         advance(to: now)
         regions[index].lastSeen = time
         let events = move(index, to: regions[index].stateAfterHeartbeat)
+        // The only reason for that failover was the region's silence.
+        if leases.closing?.kind == .automaticFailover, regions[index].role.isActingPrimary { leases.closing = nil }
         assertInvariants()
         return events
     }

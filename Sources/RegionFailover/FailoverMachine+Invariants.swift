@@ -18,6 +18,13 @@ extension FailoverMachine {
         }
         guard leaders == 1 else { throw .invariantViolated("\(leaders) regions are the acting primary, not one") }
         guard (lastTick ?? time) <= time else { throw .invariantViolated("the last tick is later than the time") }
+        let lengths = (configuration.leaseMilliseconds ?? 0)...FailoverConfiguration.leaseMillisecondsRange.upperBound
+        guard lengths.contains(leases.longestMilliseconds) else {
+            throw .invariantViolated("the longest lease of the epoch is \(leases.longestMilliseconds) ms")
+        }
+        if let successor = leases.closing?.successor, index(of: successor).map({ regions[$0].role }) != .secondary {
+            throw .invariantViolated("region '\(successor)' is to lead, but is no secondary", region: successor)
+        }
     }
 
     private func check(_ status: RegionStatus) throws(FailoverError) {

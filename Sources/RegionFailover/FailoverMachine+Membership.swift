@@ -87,7 +87,8 @@ extension FailoverMachine {
     /// - Returns: `configured`, with the regions in byte order; no event if `new` equals the current configuration.
     /// - Throws: In this order ``FailoverError/Code-swift.struct/staleEpoch``,
     ///   ``FailoverError/Code-swift.struct/invalidConfiguration``,
-    ///   ``FailoverError/Code-swift.struct/illegalTransition`` when the acting primary would be removed, and
+    ///   ``FailoverError/Code-swift.struct/illegalTransition`` when the acting primary would be removed, or if the lease
+    ///   or the successor would change during a closing, and
     ///   ``FailoverError/Code-swift.struct/replayPending`` for the first region, in byte order, that would be removed
     ///   with outstanding or parked writes.
     public mutating func configure(
@@ -104,9 +105,14 @@ extension FailoverMachine {
         let kept = regions.filter { wanted.contains($0.region) }
         let removed = regions.filter { !wanted.contains($0.region) }
         try checkRemoval(of: removed, force: force, pending: pending)
+        try checkClosing(allows: new)
 
         advance(to: now)
         guard new != configuration else { return [] }
+        if new.leaseMilliseconds != configuration.leaseMilliseconds {
+            let lengths = [new, configuration].map { $0.leaseMilliseconds ?? LeaseRecord.offMilliseconds }
+            leases.longestMilliseconds = lengths.reduce(leases.longestMilliseconds, max)
+        }
         let added = new.regions.filter { index(of: $0) == nil }.sorted()
         let fresh = added.map { RegionStatus(region: $0, role: .secondary, state: .healthy, lastSeen: time) }
         regions = (kept + fresh).sorted { $0.region < $1.region }

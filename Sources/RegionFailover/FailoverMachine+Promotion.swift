@@ -8,6 +8,8 @@ extension FailoverMachine {
     /// The old primary becomes a demoted primary in the state failed. The new primary is healthy and counts as seen
     /// now, so that it does not become suspect at once.
     ///
+    /// With leases, this and the other promotions in one step are refused: see ``closeForFailover(of:_:ifEpoch:now:)``.
+    ///
     /// - Parameters:
     ///   - failed: The acting primary.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
@@ -39,6 +41,7 @@ extension FailoverMachine {
         now: Timestamp
     ) throws(FailoverError) -> Promotion {
         let old = try findPrimary(failed, ifEpoch)
+        try checkNoLeases("demoteAndPromote")
         guard let new = candidates(pending, comparesAge: comparesAge).first else {
             throw .noSecondaryAvailable(failed: failed)
         }
@@ -70,10 +73,8 @@ extension FailoverMachine {
         now: Timestamp
     ) throws(FailoverError) -> Promotion {
         let old = try findPrimary(failed, ifEpoch)
-        let new = try find(successor)
-        let isForced = force && regions[new].role == .secondary
-        if let obstacle = obstacle(to: regions[new]), !isForced { throw obstacle }
-        return try replace(old, by: new, pending, now)
+        try checkNoLeases("demoteAndPromote")
+        return try replace(old, by: try findSuccessor(successor, force: force), pending, now)
     }
 
     /// Replaces the live acting primary with a live secondary that has received every write.
@@ -99,6 +100,16 @@ extension FailoverMachine {
         now: Timestamp
     ) throws(FailoverError) -> Promotion {
         try checkEpoch(ifEpoch)
+        try checkNoLeases("switchover")
+        return try handOver(to: target, pending, now)
+    }
+}
+
+extension FailoverMachine {
+    /// Promotes a region that has received every write; the old primary becomes a secondary.
+    mutating func handOver(to target: RegionID, _ pending: [RegionID: QueueSummary], _ now: Timestamp)
+        throws(FailoverError) -> Promotion
+    {
         let new = try find(target)
         let old = actingPrimaryIndex
         try checkSwitchover(from: regions[old], to: regions[new])
@@ -122,10 +133,16 @@ extension FailoverMachine {
         assertInvariants()
         return Promotion(failed: replaced, promoted: target, epoch: next, events: [event])
     }
-}
 
-extension FailoverMachine {
-    private func checkSwitchover(from old: RegionStatus, to new: RegionStatus) throws(FailoverError) {
+    /// The index of a region that the caller names as the next primary.
+    func findSuccessor(_ successor: RegionID, force: Bool) throws(FailoverError) -> Int {
+        let new = try find(successor)
+        let isForced = force && regions[new].role == .secondary
+        if let obstacle = obstacle(to: regions[new]), !isForced { throw obstacle }
+        return new
+    }
+
+    func checkSwitchover(from old: RegionStatus, to new: RegionStatus) throws(FailoverError) {
         func refusal(_ status: RegionStatus, _ advice: String) -> FailoverError {
             .illegalTransition(status, attempted: "switchover", advice)
         }
@@ -144,7 +161,7 @@ extension FailoverMachine {
     }
 
     /// The index of the acting primary, which must be `failed`.
-    private func findPrimary(_ failed: RegionID, _ ifEpoch: UInt64?) throws(FailoverError) -> Int {
+    func findPrimary(_ failed: RegionID, _ ifEpoch: UInt64?) throws(FailoverError) -> Int {
         try checkEpoch(ifEpoch)
         let old = try find(failed)
         guard regions[old].role.isActingPrimary else {
@@ -158,7 +175,7 @@ extension FailoverMachine {
     }
 
     /// Demotes a failed primary, and promotes another region.
-    private mutating func replace(
+    mutating func replace(
         _ old: Int,
         by new: Int,
         _ pending: [RegionID: QueueSummary],
@@ -191,6 +208,8 @@ extension FailoverMachine {
         regions[index].state = .healthy
         regions[index].lastSeen = time
         epoch = next
+        leases.closing = nil
+        leases.longestMilliseconds = configuration.leaseMilliseconds ?? 0
         return regions[index].region
     }
 }

@@ -11,6 +11,8 @@ extension FailoverMachine {
         public var lastTick: Timestamp?
         /// Every region's status, in byte order of the names.
         public var regions: [RegionSnapshot]
+        /// The leases of this epoch, and the change of the acting primary that is under way.
+        public var leases = LeaseRecord()
 
         /// Creates a snapshot without checking it; ``FailoverMachine/init(restoring:)`` checks it.
         ///
@@ -39,7 +41,15 @@ extension FailoverMachine {
     ///
     /// A machine restored from it is equal to this one.
     public var snapshot: Snapshot {
-        Snapshot(configuration: configuration, epoch: epoch, time: time, lastTick: lastTick, regions: regions)
+        var snapshot = Snapshot(
+            configuration: configuration,
+            epoch: epoch,
+            time: time,
+            lastTick: lastTick,
+            regions: regions
+        )
+        snapshot.leases = leases
+        return snapshot
     }
 
     /// Restores a machine from a snapshot.
@@ -56,6 +66,9 @@ extension FailoverMachine {
         self.time = snapshot.time
         self.lastTick = snapshot.lastTick
         self.regions = snapshot.regions.sorted { $0.region < $1.region }
+        leases = snapshot.leases
+        // A snapshot that a program has put together itself has no record of leases.
+        leases.longestMilliseconds = max(leases.longestMilliseconds, configuration.leaseMilliseconds ?? 0)
         try checkInvariants()
     }
 }

@@ -16,6 +16,8 @@ public struct FailoverMachine: Sendable, Hashable {
     public internal(set) var epoch: UInt64
     /// The time of the last command that succeeded.
     public internal(set) var time: Timestamp
+    /// The leases of this epoch, and the change of the acting primary that is under way.
+    public internal(set) var leases = LeaseRecord()
     /// The time of the last ``tick(now:)``; nil before the first.
     var lastTick: Timestamp?
     /// The regions, sorted by the bytes of their names.
@@ -41,6 +43,7 @@ public struct FailoverMachine: Sendable, Hashable {
             let role: RegionRole = region == first ? .primary : .secondary
             return RegionStatus(region: region, role: role, state: .healthy, lastSeen: now)
         }
+        leases.longestMilliseconds = configuration.leaseMilliseconds ?? 0
         assertInvariants()
     }
 
@@ -66,6 +69,9 @@ public struct FailoverMachine: Sendable, Hashable {
     /// - Parameter now: The right time.
     /// - Returns: `detectorPaused`.
     package mutating func setTime(_ now: Timestamp) -> [FailoverEvent] {
+        if let left = leases.closing?.deadline.milliseconds(since: time) {
+            leases.closing?.deadline = now.advanced(by: left)
+        }
         time = now
         for index in regions.indices { regions[index].lastSeen = now }
         lastTick = lastTick == nil ? nil : now

@@ -5,7 +5,7 @@ package import RegionFailover
 package enum ControllerRows {
     /// The names of the `m` rows.
     package enum Name: String, CaseIterable, Sendable {
-        case epoch, configuration, time, events, limits
+        case epoch, configuration, time, events, limits, leases
     }
 
     /// A number: the epoch, or the number that the next event gets.
@@ -73,7 +73,37 @@ package enum ControllerRows {
         return key.first == UInt8(ascii: "r") ? Array(fields.prefix(2)) : fields
     }
 
-    /// The configuration in use.
+    /// The length of a lease, and the record of leases.
+    package static func leases(_ milliseconds: Int64?, _ record: LeaseRecord) -> [UInt8] {
+        var bytes: [UInt8] = []
+        bytes.append(bigEndian: milliseconds ?? 0)
+        bytes.append(bigEndian: record.longestMilliseconds)
+        bytes.append(bigEndian: record.closings)
+        bytes.append(record.closing == nil ? 0 : 1)
+        guard let closing = record.closing else { return bytes }
+        bytes.append(closingKind: closing.kind)
+        bytes.append(closing.stage.rawValue)
+        bytes.append(bigEndian: closing.deadline.milliseconds)
+        return bytes
+    }
+
+    /// Reads both.
+    package static func leases(decoding fields: Span<UInt8>) throws(FormatError) -> (Int64?, LeaseRecord) {
+        var reader = ByteReader(fields)
+        var record = LeaseRecord()
+        let milliseconds = try reader.signed("lease")
+        record.longestMilliseconds = try reader.signed("longest lease")
+        record.closings = try reader.number(UInt64.self, "closings")
+        if try reader.flag("closing") {
+            let (kind, stage) = (try reader.closingKind(), try reader.closingStage())
+            let deadline = Timestamp(milliseconds: try reader.signed("deadline"))
+            record.closing = Closing(number: record.closings, kind: kind, stage: stage, deadline: deadline)
+        }
+        try reader.end("the leases")
+        return (milliseconds == 0 ? nil : milliseconds, record)
+    }
+
+    /// The configuration in use, without its lease.
     package static func configuration(_ configuration: FailoverConfiguration) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.append(region: configuration.local)
@@ -106,6 +136,24 @@ package enum ControllerRows {
 }
 
 extension ByteReader {
+    package mutating func closingKind() throws(FormatError) -> Closing.Kind {
+        switch try byte("kind of closing") {
+        case 0: .handover(to: try region("successor"))
+        case 1: .failover(to: nil, force: false)
+        case 2: .failover(to: try region("successor"), force: false)
+        case 3: .failover(to: try region("successor"), force: true)
+        case 4: .automaticFailover
+        case let kind: throw FormatError("the kind \(kind) of a closing is unknown")
+        }
+    }
+
+    package mutating func closingStage() throws(FormatError) -> Closing.Stage {
+        guard let stage = Closing.Stage(rawValue: try byte("stage")) else {
+            throw FormatError("the stage of a closing is unknown")
+        }
+        return stage
+    }
+
     /// Reads a list of regions: their number in two bytes, then each name.
     mutating func regions() throws(FormatError) -> [RegionID] {
         var regions: [RegionID] = []
@@ -115,6 +163,19 @@ extension ByteReader {
 }
 
 extension [UInt8] {
+    package mutating func append(closingKind kind: Closing.Kind) {
+        switch kind {
+        case .handover(let region):
+            append(0)
+            append(region: region)
+        case .failover(nil, _): append(1)
+        case .failover(let region?, let force):
+            append(force ? 3 : 2)
+            append(region: region)
+        case .automaticFailover: append(4)
+        }
+    }
+
     mutating func append(regions: [RegionID]) {
         append(bigEndian: UInt16(regions.count))
         for region in regions { append(region: region) }

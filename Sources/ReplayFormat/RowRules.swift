@@ -73,7 +73,8 @@ package enum RowRules {
             if RegionID(utf8: Array(key.dropFirst())) != nil { return }
         case UInt8(ascii: "m"):
             switch ControllerRows.Name(rawValue: name) {
-            case .epoch: return
+            // These rows are decoded with the machine, and have only one encoding.
+            case .epoch, .leases: return
             case .events:
                 guard try ControllerRows.number(decoding: fields.span) > 0 else {
                     throw FormatError("the next event has the number 0")

@@ -36,12 +36,20 @@ package struct Superblock: Sendable, Hashable {
     package static let currentVersion: UInt32 = 1
     /// The incompatible feature of a store with a journal: its data file alone is incomplete.
     package static let journalFeature: UInt64 = 1
-    package static let knownIncompatibleFeatures = journalFeature
+    /// The incompatible feature of a store with leases: a program that ignored them could let two regions write.
+    package static let leaseFeature: UInt64 = 2
+    package static let knownIncompatibleFeatures = journalFeature | leaseFeature
     package static let knownReadCompatibleFeatures: UInt64 = 0
 
     package init(store: StoreID, created: Timestamp) {
         self.store = store
         self.created = created
+    }
+
+    /// Whether the store has ``leaseFeature``.
+    package var hasLeases: Bool {
+        get { incompatibleFeatures & Self.leaseFeature != 0 }
+        set { incompatibleFeatures = incompatibleFeatures & ~Self.leaseFeature | (newValue ? Self.leaseFeature : 0) }
     }
 
     /// The names of the rows.

@@ -184,9 +184,9 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Nothing was executed. Propose all parts again under the same identity.
         public static var partMissing: Self { Self(.partMissing) }
-        /// Another member leads.
+        /// Another member of the log leads, or the region of a `LeadKeeper` has no lease.
         ///
-        /// Nothing was proposed.
+        /// Nothing was proposed or written.
         public static var notLeader: Self { Self(.notLeader) }
         /// The service that stores the replicated log cannot be reached.
         ///

@@ -35,6 +35,7 @@ struct VerbUse: Sendable {
             "lost STORE", "dump STORE --entries-only", "history STORE", "snapshot STORE", "check STORE",
             "dlq list STORE", "dlq show STORE --region eu --position 7", "dlq export STORE",
             "region status STORE", "region plan STORE", "region limits STORE", "region replay STORE eu", "version",
+            "region lease STORE", "region follow STORE --count 1",
         ].map { VerbUse(command: $0, kind: .reads) }
         + [
             "digest STORE", "check STORE --level deep", "dump STORE --entries-only --consistent", "diff STORE EQUAL",
@@ -135,7 +136,7 @@ extension VerbUse {
             facts["sa role"] = "promotedSecondary, healthy"
             facts["epoch"] = isNew ? "2" : "3"
         },
-        changes("region heartbeat STORE us") { _ in },
+        changes("region heartbeat STORE us") { _ in }, changes("region lease STORE 1s") { _ in },
         changes("region readmit STORE us") { facts throws(Refusal) in
             guard facts["us role"] == "demotedPrimary, recovering", facts["us needs a resync"] == nil else {
                 throw Refusal(status: 1)

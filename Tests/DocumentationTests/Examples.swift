@@ -118,6 +118,25 @@ func exactlyOnce2(_ directory: String) async throws {
     print(total, table.count)  // 50 1
 }
 
+func leases1(_ directory: String) async throws {
+    var configuration = FailoverConfiguration(local: "us", regions: ["us", "eu"])
+    configuration.leaseMilliseconds = 1000
+    let controller = try await RegionFailoverController.openOrCreate(
+        at: directory + "/store",
+        configuration: configuration
+    )
+    let lead = LeadKeeper(controller, region: "us")
+    let renewing = Task { try await lead.run() }  // Or add it to your ServiceGroup.
+
+    try await lead.write(waitMilliseconds: .max) { epoch in
+        // Commit to your own database here.
+        try await controller.append(key: "user:7", value: "blue", to: "eu", ifEpoch: epoch)
+        print(epoch)  // 1
+    }
+    renewing.cancel()
+    await controller.close()
+}
+
 func overload1(_ directory: String) async throws {
     let controller = try await RegionFailoverController.openOrCreate(
         at: directory + "/store",
@@ -188,6 +207,7 @@ let examples: [Example] = [
     Example(name: "gettingStarted1", file: "Sources/Holdfast/Holdfast.docc/GettingStarted.md", run: gettingStarted1),
     Example(name: "gettingStarted2", file: "Sources/Holdfast/Holdfast.docc/GettingStarted.md", run: gettingStarted2),
     Example(name: "failover1", file: "Sources/Holdfast/Holdfast.docc/Failover.md", run: failover1),
+    Example(name: "leases1", file: "Sources/Holdfast/Holdfast.docc/Leases.md", run: leases1),
     Example(name: "overload1", file: "Sources/Holdfast/Holdfast.docc/Overload.md", run: overload1),
     Example(name: "deadLetters1", file: "Sources/Holdfast/Holdfast.docc/DeadLetters.md", run: deadLetters1),
     Example(name: "testing1", file: "Sources/Holdfast/Holdfast.docc/Testing.md", run: testing1),

@@ -88,10 +88,12 @@ import TextFormats
         let deployment = try await Deployment(["us", "eu"])
         let path = deployment.path
         try await beside {
-            let part = [0x07, 0, 0, 0] + [UInt8](repeating: 0x61, count: 100 << 20)
             let clients = try (0..<3).map { _ in try SocketClient(path) }
-            #expect(clients.map { $0.send(part) } == [true, true, false])
-            #expect(Self.code(clients[2].answer()) == "overloaded")
+            for client in clients { client.send([0x07, 0, 0, 0]) }
+            // In turns, so that none of them stalls.
+            let part = [UInt8](repeating: 0x61, count: 1 << 20)
+            let refused = try #require((0..<300).first { !clients[$0 % 3].send(part) })
+            #expect(refused >= 255 && Self.code(clients[refused % 3].answer()) == "overloaded")
             #expect(Self.code(try SocketClient(path).ask(Self.append(1))) == "ok")
         }
         await deployment.controller.close()
@@ -205,7 +207,8 @@ import TextFormats
             .pause("a", reason: "\"\n\u{0}é", until: Timestamp(milliseconds: -6)), .resume("a", until: nil),
             .clearResync("a"),
             .acknowledge("a", through: 7, batch: SentBatch(queue: 1, entries: 2, goneBefore: 3), ifEpoch: 8),
-            .take("a", through: place), .dropExcess("a"), .setLimits("a", limits), .setLimits("a", .unlimited),
+            .setLease(5), .setLease(nil), .take("a", through: place), .dropExcess("a"), .setLimits("a", limits),
+            .setLimits("a", .unlimited),
             .setTotalLimits(TotalLimits(entriesMax: 1, bytesMax: 2)), .setReplaySettings("a", settings),
             .setAttempts("a", at: place, 9), .retryDead("a", .key([0xFF, 10]), below: .max),
             .retryDead("a", .all, below: .max),

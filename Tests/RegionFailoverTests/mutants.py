@@ -22,10 +22,12 @@ import time
 TESTS = pathlib.Path(__file__).resolve().parent
 MODULE = TESTS.parent.parent / "Sources" / "RegionFailover"
 
-MODEL, ALL = "model", "all"
+MODEL, LEASES, ALL = "model", "leases", "all"
 MACHINE = "FailoverMachine.swift"
 DETECTION = "FailoverMachine+Detection.swift"
 PROMOTION = "FailoverMachine+Promotion.swift"
+CLOSING = "FailoverMachine+Closing.swift"
+RECORD = "Closing.swift"
 CHOICE = "FailoverMachine+Choice.swift"
 MEMBERSHIP = "FailoverMachine+Membership.swift"
 REPLAY = "FailoverMachine+Replay.swift"
@@ -42,6 +44,22 @@ MUTANTS = [
     ("resume: silence is forgotten", MACHINE, "regions[index].lastSeen = <<regions[index].lastSeen.moved(from: before, to: time)>>", "time"),
     ("resume: downtime counts as silence", MACHINE, "regions[index].lastSeen = <<regions[index].lastSeen.moved(from: before, to: time)>>", "regions[index].lastSeen"),
     ("resume: the last tick stays behind", MACHINE, "<<lastTick = lastTick?.moved(from: before, to: time)>>", None),
+    # Leases
+    ("lease: any region gets one", CLOSING, "guard <<region == actingPrimary>>, leases", "true"),
+    ("lease: granted during a closing", CLOSING, "actingPrimary, <<leases.closing == nil>> else", "true"),
+    ("lease: older commands promote", CLOSING, "guard <<leases.needsClosing>> else { return }", "false"),
+    ("lease: any number will do", CLOSING, "leases.closing, <<closing.number == number>> else", "true"),
+    ("lease: a number is used again", CLOSING, "<<leases.closings &+= 1>>", None),
+    ("lease: no quarter", RECORD, "longestMilliseconds + <<(longestMilliseconds + 3) / 4>>", "0"),
+    ("lease: only the present length counts", MEMBERSHIP, "= <<lengths.reduce(leases.longestMilliseconds, max)>>", "lengths[0]"),
+    ("lease: an answer before the question counts", CLOSING, "<<stage.rawValue <= closing.stage.rawValue + 1>>", "true"),
+    ("lease: no confirmation is needed", CLOSING, "guard <<closing.stage == .confirmed>> ||", "true"),
+    ("lease: the promotion ignores dead letters", CLOSING, "<<try checkHandover(to: target, pending)>>\n            return", None),
+    ("lease: a paused replay will do", CLOSING, "guard <<!queue.isPaused>> else", "true"),
+    ("lease: a failover without a successor stays", CLOSING, "<<leases.closing = nil>>\n            return nil", None),
+    ("lease: a promotion leaves its closing", PROMOTION, "<<leases.closing = nil>>", None),
+    ("lease: the primary returns in vain", DETECTION, "if <<leases.closing?.kind == .automaticFailover>>,", "false"),
+    ("lease: configure ignores a closing", MEMBERSHIP, "<<try checkClosing(allows: new)>>", None),
     # Fencing and search
     ("checkEpoch: any epoch will do", MACHINE, "guard <<expected == epoch>> else", "true"),
     ("checkEpoch: an older epoch will do", MACHINE, "guard <<expected == epoch>> else", "expected <= epoch"),
@@ -99,7 +117,7 @@ MUTANTS = [
     ("candidate: tiers count for nothing (D7)", CHOICE, "<<configuration.tiers.isEmpty ? [configuration.regions] : configuration.tiers>>", "configuration.tiers.isEmpty ? [configuration.regions] : [configuration.tiers.flatMap { $0 }]"),
     ("candidate: no tiers mean nobody (D7)", CHOICE, "<<configuration.tiers.isEmpty ? [configuration.regions] : configuration.tiers>>", "configuration.tiers"),
     # Switchover
-    ("switchover: not fenced", PROMOTION, "<<try checkEpoch(ifEpoch)>>\n        let new = try find(target)", None),
+    ("switchover: not fenced", PROMOTION, "<<try checkEpoch(ifEpoch)>>\n        try checkNoLeases(\"switchover\")", None),
     ("switchover: an unknown region will do", PROMOTION, "let new = <<try find(target)>>", "index(of: target) ?? 0"),
     ("switchover: to a demoted primary", PROMOTION, "guard <<new.role == .secondary>> else", "!new.role.isActingPrimary"),
     ("switchover: to the acting primary itself", PROMOTION, "guard <<new.role == .secondary>> else", "new.role != .demotedPrimary"),
@@ -270,8 +288,8 @@ def make_package(root):
 def run_tests(root, number, tests, sequences):
     """The reason why the tests failed with this mutant, or None if they passed."""
     command = ["swift", "test", "--skip-build", "--package-path", str(root)]
-    if tests == MODEL:
-        command += ["--filter", "RegionFailoverTests.ModelTests"]
+    if tests != ALL:
+        command += ["--filter", "RegionFailoverTests." + ("ModelTests" if tests == MODEL else "LeaseSearchTests")]
     environment = dict(os.environ, HOLDFAST_MUTANT=str(number), HOLDFAST_MODEL_SEQUENCES=str(sequences))
     process = subprocess.Popen(
         command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True
@@ -313,7 +331,7 @@ def main():
         chosen = [(n, m) for n, m in enumerate(MUTANTS, start=1) if arguments.only in m[0]]
         for number, (name, file, _, _) in chosen:
             # The model begins with any state, so it does not test how the first one is made.
-            tests = ALL if file in (REGION, TIMESTAMP) or name.startswith("init:") else MODEL
+            tests = ALL if file in (REGION, TIMESTAMP) or name.startswith("init:") else LEASES if name.startswith("lease:") else MODEL
             reason = run_tests(root, number, tests, arguments.sequences)
             print(f"{'caught  ' if reason else 'SURVIVED'}  {reason or '':8}  {tests:5}  {name}", flush=True)
             if not reason:

@@ -15,22 +15,70 @@ extension NodeAPI {
     /// Takes the lead from a region, and gives it to the next one, or to the one that the request names.
     func fail(_ query: Query, ifEpoch epoch: UInt64?, by caller: String) async throws -> Response {
         let (failed, force) = (try query.region(), try query.flag("force"))
-        guard let successor = try query["to"].map(regionName) else {
-            guard !force else { throw BadRequest("'force' needs 'to', the region that leads then.") }
-            do throws(HoldfastError) {
-                return await lead(try await controller.demoteAndPromote(failed, ifEpoch: epoch), by: caller)
-            } catch {
-                guard error.code == .noSecondaryAvailable, let next = try? await plan(.local).members?["next"] else {
-                    throw error
-                }
-                // During an incident, the answer must be enough to go on.
-                return .json(.object([("error", .object(error.members + [("next", next)]))]), error.httpStatus)
+        let successor = try query["to"].map(regionName)
+        guard successor != nil || !force else { throw BadRequest("'force' needs 'to', the region that leads then.") }
+        let closing = try query.number("primaryIsOff")
+        do throws(HoldfastError) {
+            if let closing {
+                return await lead(try await controller.demoteAndPromote(failed, primaryIsOff: closing), by: caller)
+            }
+            let promotion = try await controller.demoteAndPromote(
+                failed,
+                to: successor,
+                force: force,
+                ifEpoch: epoch,
+                progress: logWait
+            )
+            return await lead(promotion, by: caller)
+        } catch {
+            guard error.code == .noSecondaryAvailable, let next = try? await plan(.local).members?["next"] else {
+                throw error
+            }
+            // During an incident, the answer must be enough to go on.
+            return .json(.object([("error", .object(error.members + [("next", next)]))]), error.httpStatus)
+        }
+    }
+
+    func switchover(_ query: Query, ifEpoch epoch: UInt64?, by caller: String) async throws -> Response {
+        let within = try query.number("withinMs").map { Int64(clamping: $0) } ?? LeadChange.withinMilliseconds
+        let promotion = try await controller.switchover(
+            to: try query.region(),
+            ifEpoch: epoch,
+            withinMilliseconds: within,
+            progress: logWait
+        )
+        return await lead(promotion, by: caller)
+    }
+
+    private func logWait(_ progress: LeadProgress) {
+        replica.options.logger.notice("The change of the lead waits: \(progress)")
+    }
+
+    /// The lead and the closing that is under way; with `after`, once the epoch is above that one, or after 50 s.
+    func lead(_ query: Query) async throws -> JSON {
+        var machine = try await controller.machine(try query.consistency())
+        if let epoch = try query.number("after") {
+            let end = ContinuousClock.now + .seconds(50)
+            while machine.epoch <= epoch, ContinuousClock.now < end {
+                try await Task.sleep(for: .milliseconds(20))
+                machine = try await controller.machine(.local)
             }
         }
-        return await lead(
-            try await controller.demoteAndPromote(failed, to: successor, force: force, ifEpoch: epoch),
-            by: caller
+        guard let closing = machine.leases.closing else { return Lead(machine).members.json }
+        let more: Members = [
+            "number": closing.number, "kind": closing.isHandover ? "handover" : "failover", "to": closing.successor,
+            "stage": "\(closing.stage)", "deadlineMs": closing.deadline,
+        ]
+        return .object(Lead(machine).members.all + [("closing", more.json)])
+    }
+
+    func lease(_ query: Query) async throws -> JSON {
+        let request = LeaseRequest(
+            region: try query.region(),
+            process: try query.number("process") ?? 0,
+            drained: try query.number("drained")
         )
+        return try await controller.lease(request).members.json
     }
 
     /// Counts and logs a change of the acting primary, and returns it with what the new one lacks.
@@ -38,11 +86,13 @@ extension NodeAPI {
         failovers.count(promotion)
         for event in promotion.events { replica.options.logger.lead(event, by: caller) }
         return .json(
-            .object([
-                ("epoch", .unsigned(promotion.epoch)), ("actingPrimary", .string(promotion.promoted.rawValue)),
-                ("events", .array(promotion.events.map(\.json))),
-                ("missing", .object(promotion.missing(try? await controller.plan(.local)))),
-            ])
+            .object(
+                [
+                    ("epoch", .unsigned(promotion.epoch)), ("actingPrimary", .string(promotion.promoted.rawValue)),
+                    ("events", .array(promotion.events.map(\.json))),
+                    ("missing", .object(promotion.missing(try? await controller.plan(.local)))),
+                ] + JSON.members(["closedMs": promotion.closedMilliseconds.map(\.json)])
+            )
         )
     }
 

@@ -68,6 +68,7 @@ struct NodeAPI: Sendable {
         case "/configuration":
             return .json(try await deployment(try query.consistency()).machine.configuration.json)
         case "/plan": return .json(try await plan(try query.consistency()))
+        case "/lead": return .json(try await lead(query))
         case "/health": return health()
         case "/live": return live()
         case "/ready": return await ready()
@@ -173,8 +174,8 @@ struct NodeAPI: Sendable {
             return .json(try await controller.drain(region, max: most).json(region))
         case "/heartbeat": return lead(try await controller.heartbeat(try query.region()))
         case "/fail": return try await fail(query, ifEpoch: epoch, by: caller)
-        case "/switchover":
-            return await lead(try await controller.switchover(to: try query.region(), ifEpoch: epoch), by: caller)
+        case "/switchover": return try await switchover(query, ifEpoch: epoch, by: caller)
+        case "/lead": return .json(try await lease(query))
         case "/readmit":
             return lead(
                 try await controller.readmit(

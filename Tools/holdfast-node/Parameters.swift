@@ -11,12 +11,14 @@ extension APIRequest {
     private static let reads = [
         "/state": "consistency", "/configuration": "consistency", "/plan": "consistency", "/digest": "index",
         "/batches": "region max consistency", "/replay": "region consistency", "/status": "", "/deliveries": "",
+        "/lead": "after consistency",
         "/dlq": "region from max values position* key all consistency",
     ]
     private static let changes = [
         "/configure": "epoch", "/append": "region* epoch", "/acknowledge": "region through epoch",
-        "/drain": "region max epoch", "/heartbeat": "region epoch", "/fail": "region to force epoch",
-        "/switchover": "region epoch", "/readmit": "region maximumPending force epoch",
+        "/drain": "region max epoch", "/heartbeat": "region epoch", "/fail": "region to force epoch primaryIsOff",
+        "/switchover": "region epoch withinMs", "/lead": "region process drained epoch",
+        "/readmit": "region maximumPending force epoch",
         "/pause": "region reason epoch", "/resume": "region epoch", "/replay": "region epoch",
         "/clear-resync": "region epoch", "/dlq/retry": "region position* key all dropReplaced force epoch",
         "/dlq/drop": "region position* key all epoch", "/check-digest": "epoch", "/raise-version": "epoch",

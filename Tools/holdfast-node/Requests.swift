@@ -93,7 +93,7 @@ struct DeploymentRequest {
 
     private static let known = [
         "local", "regions", "tiers", "suspectAfterMs", "historyCapacity", "detectorPauseAfterMs", "automaticFailover",
-        "entriesMax", "bytesMax", "force",
+        "leaseMs", "entriesMax", "bytesMax", "force",
     ]
 
     /// Parses the body; throws ``BadRequest`` if it is invalid.
@@ -132,6 +132,9 @@ struct DeploymentRequest {
         }
         if let automatic = try members.read("automaticFailover", \.boolValue, "true or false") {
             configuration.automaticFailover = automatic
+        }
+        if members.names("leaseMs") {
+            configuration.leaseMilliseconds = try members.read("leaseMs", \.signedValue, "whole number")
         }
         if members.names("entriesMax") {
             limits.append((\.entriesMax, try members.read("entriesMax", \.unsignedValue, "whole number")))

@@ -3,7 +3,9 @@ import Holdfast
 
 /// `HoldfastBench --serve DIRECTORY`: the service for `socket_rates.py`.
 enum Serving {
-    /// Keeps a new store open. For each line of input, one task appends for so many seconds, and prints its rate.
+    /// Keeps a new store open.
+    ///
+    /// For each line of input, one task appends for so many seconds, and prints its rate.
     static func run(_ directory: String) async throws {
         let configuration = FailoverConfiguration(local: "us", regions: ["us", "eu"])
         let controller = try await RegionFailoverController.create(at: directory, configuration: configuration)

@@ -117,6 +117,11 @@ extension FailoverCommand {
             )
         case .switchover(let region, let ifEpoch):
             return .promotion(try machine.switchover(to: region, ifEpoch: ifEpoch, pending: pending, now: now))
+        case .closing(let step): return try step.decide(&machine, pending, now)
+        case .setLease(let milliseconds):
+            var new = machine.configuration
+            new.leaseMilliseconds = milliseconds
+            return .events(try machine.configure(new, pending: pending, now: now))
         case .readmit(let region, let maximumPending, let force, let ifEpoch):
             return .events(
                 try machine.readmit(
@@ -197,6 +202,31 @@ extension FailoverCommand {
     }
 }
 
+extension FailoverCommand.ClosingStep {
+    fileprivate func decide(_ machine: inout FailoverMachine, _ pending: [RegionID: QueueSummary], _ now: Timestamp)
+        throws(FailoverError) -> FailoverOutcome
+    {
+        switch self {
+        case .handover(let target, let within, let ifEpoch):
+            let number = try machine.closeForHandover(
+                to: target,
+                withinMilliseconds: within,
+                ifEpoch: ifEpoch,
+                pending: pending,
+                now: now
+            )
+            return .count(number, isLast: true)
+        case .failover(let failed, let kind, let ifEpoch):
+            return .count(try machine.closeForFailover(of: failed, kind, ifEpoch: ifEpoch, now: now), isLast: true)
+        case .finish(let number):
+            return try machine.finishClosing(number, pending: pending, now: now).map { .promotion($0) } ?? .done
+        case .advance(let number, let stage): try machine.advanceClosing(number, to: stage)
+        case .withdraw(let number): try machine.withdrawClosing(number)
+        }
+        return .done
+    }
+}
+
 extension StoreTransaction {
     /// Throws `staleEpoch` if the caller expects another epoch than the current one.
     func checkEpoch(_ expected: UInt64?) throws(HoldfastError) {
@@ -214,13 +244,14 @@ extension StoreTransaction {
     ) throws(HoldfastError) -> FailoverOutcome {
         guard let failover = core.failover else { preconditionFailure("a store without a deployment decides nothing") }
         let pending = try summaries(now: now)
-        let (outcome, epoch) = try failover.decide { (machine) throws(FailoverError) in
-            (try body(&machine, pending), machine.epoch)
+        let (outcome, epoch, changesLeases) = try failover.decide { (machine) throws(FailoverError) in
+            let before = machine.leases
+            return (try body(&machine, pending), machine.epoch, machine.leases != before)
         }
         // Later appends in the same transaction are checked against the new epoch.
         core.epoch = epoch
         // The machine has changed: from here on, an error must abort the transaction.
-        if !outcome.events.isEmpty { touch() }
+        if !outcome.events.isEmpty || changesLeases { touch() }
         do throws(HoldfastError) {
             try then(&self)
             try record(outcome.events)

@@ -19,6 +19,10 @@ package enum FailoverCommand: Sendable, Hashable {
     /// Replaces the acting primary with a region that the caller names; from ``choosingVersion`` on.
     case replacePrimary(RegionID, with: RegionID, force: Bool, ifEpoch: UInt64?)
     case switchover(RegionID, ifEpoch: UInt64?)
+    /// A step of a change of the acting primary that waits for leases; from ``choosingVersion`` on.
+    case closing(ClosingStep)
+    /// Changes only the lease of the configuration; from ``choosingVersion`` on.
+    case setLease(Int64?)
     case readmit(RegionID, maximumPending: UInt64, force: Bool, ifEpoch: UInt64?)
     case pause(RegionID, reason: String, until: Timestamp?)
     /// `until`: If it is set, the command only ends a pause that was to last until then.
@@ -43,6 +47,15 @@ package enum FailoverCommand: Sendable, Hashable {
     /// Makes this version define the effect of all later commands of a replicated log.
     case raiseVersion(UInt32)
 
+    /// The steps of a ``Closing``; all but the first ones name its number.
+    package enum ClosingStep: Sendable, Hashable {
+        case handover(to: RegionID, withinMilliseconds: Int64, ifEpoch: UInt64?)
+        case failover(of: RegionID, Closing.Kind, ifEpoch: UInt64?)
+        case advance(UInt64, to: Closing.Stage)
+        case finish(UInt64)
+        case withdraw(UInt64)
+    }
+
     /// How long a region has been silent.
     package struct RegionSilence: Sendable, Hashable {
         package var region: RegionID
@@ -65,6 +78,12 @@ package enum FailoverCommand: Sendable, Hashable {
         }
     }
 
+    /// The command of a failover; without a successor, the best secondary leads.
+    package static func failover(of failed: RegionID, to successor: RegionID?, force: Bool, ifEpoch: UInt64?) -> Self {
+        successor.map { .replacePrimary(failed, with: $0, force: force, ifEpoch: ifEpoch) }
+            ?? .demoteAndPromote(failed, ifEpoch: ifEpoch)
+    }
+
     /// The newest version of the commands' effects that this program knows.
     package static let versionMax: UInt32 = 3
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
@@ -84,7 +103,7 @@ package enum FailoverOutcome: Sendable, Hashable {
     case acknowledged(AcknowledgeReceipt)
     case drained(DrainReceipt)
     /// The number of entries that were parked or of dead letters that were settled, and whether these were the last
-    /// ones.
+    /// ones; or the number of a new closing.
     case count(UInt64, isLast: Bool)
     case refused(HoldfastError)
 

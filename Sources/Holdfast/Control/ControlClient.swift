@@ -34,7 +34,7 @@ package final class ControlClient: Sendable {
             throw HoldfastError(code: .overloaded, message: "Too many clients wait for the service. Try again later.")
         }
         let hello = ControlMessage("hello", ["version": ControlMessage.version, "store": try store().description])
-        guard let answer = try Self.exchange(hello, socket, within: milliseconds) else {
+        guard let answer = try Self.exchange(hello, socket, within: milliseconds, { _ in }) else {
             guard !socket.wait(until: .readable, milliseconds: 0) else { throw .serviceEnds }
             throw HoldfastError(
                 code: .inUse,
@@ -55,10 +55,15 @@ package final class ControlClient: Sendable {
 
     /// Sends a request, and returns its answer; waits at most `milliseconds` for that, or without an end.
     ///
+    /// `tell`: Gets the messages of the kind `progress` that come before the answer.
+    ///
     /// - Throws: The service's error; `closed` if it has not got the request, and `outcomeUnknown` if it has not answered.
-    package func ask(_ request: ControlMessage, within milliseconds: Int64 = -1) throws(HoldfastError) -> ControlMessage
-    {
-        guard let answer = try Self.exchange(request, socket, within: milliseconds) else {
+    package func ask(
+        _ request: ControlMessage,
+        within milliseconds: Int64 = -1,
+        tell: (ControlMessage) -> Void = { _ in }
+    ) throws(HoldfastError) -> ControlMessage {
+        guard let answer = try Self.exchange(request, socket, within: milliseconds, tell) else {
             end()
             var isRepeatable = true
             if case .new = request.content { isRepeatable = false }
@@ -80,7 +85,12 @@ package final class ControlClient: Sendable {
     package func end() { socket.end() }
 
     /// Returns nil if the whole request was sent, but no whole answer has come.
-    private static func exchange(_ request: ControlMessage, _ socket: UnixSocket, within milliseconds: Int64)
+    private static func exchange(
+        _ request: ControlMessage,
+        _ socket: UnixSocket,
+        within milliseconds: Int64,
+        _ tell: (ControlMessage) -> Void
+    )
         throws(HoldfastError) -> ControlMessage?
     {
         let bytes = request.encoded()
@@ -95,10 +105,14 @@ package final class ControlClient: Sendable {
             guard let more = socket.receive(atMost: buffer.wanted) else { continue }
             guard !more.isEmpty else { break }
             buffer.add(more)
-            guard let whole = try buffer.take() else { continue }
-            let answer = try ControlMessage(decoding: whole)
-            guard answer.kind == "ok" else { throw try answer.read(HoldfastError.init) }
-            return answer
+            while let whole = try buffer.take() {
+                let answer = try ControlMessage(decoding: whole)
+                switch answer.kind {
+                case "ok": return answer
+                case "progress": tell(answer)
+                default: throw try answer.read(HoldfastError.init)
+                }
+            }
         }
         guard sent == bytes.count else { throw .serviceEnds }
         return nil

@@ -54,6 +54,12 @@ final class ControlConnection: Sendable {
     /// Sends an error in place of the next answer: the client then knows that its request was not executed.
     private func end(_ error: HoldfastError) { _ = socket.send(ControlMessage(error).encoded(), from: 0) }
 
+    /// Sends a short message without waiting; a client that has not read the earlier ones loses its connection.
+    private func tell(_ message: ControlMessage) {
+        let bytes = message.encoded()
+        if socket.send(bytes, from: 0) != bytes.count { socket.end() }
+    }
+
     /// The next request; nil if the client has ended the connection.
     ///
     /// `counted`: The bytes that this request has taken of the memory for requests.
@@ -121,7 +127,7 @@ final class ControlConnection: Sendable {
         do throws(HoldfastError) {
             let request = try ControlMessage(decoding: bytes)
             guard isGreeted || request.kind == "hello" else { throw .malformed("the first one must be 'hello'") }
-            return (try await session.answer(request).encoded(), true)
+            return (try await session.answer(request, tell: { self.tell($0) }).encoded(), true)
         } catch {
             // Only the end of the server cancels a request.
             return (ControlMessage(error.code == .cancelled ? .serviceEnds : error).encoded(), false)

@@ -61,7 +61,9 @@ package final class ControlServer: Sendable {
     private let task: Task<Void, Never>
     private let process = System.processID
 
-    /// Listens in `directory`; if that fails, logs why and returns nil. Only the holder of the store's lock may call this.
+    /// Listens in `directory`; if that fails, logs why and returns nil.
+    ///
+    /// Only the holder of the store's lock may call this.
     ///
     /// `target`: Returns the store; nil once its controller is released.
     package static func start(

@@ -16,7 +16,10 @@ package final class ControlSession: Sendable {
         "hello": ["version", "store"], "look": [], "health": [], "accept-clock": [],
         "append": ["regions", "epoch", "waitMs"], "batch": ["region", "entries", "bytes", "waitMs", "interrupt"],
         "ack": ["region", "through", "batch", "epoch"], "take": ["region", "queue", "through"],
-        "heartbeat": ["region"], "fail": ["region", "to", "force", "epoch"], "switchover": ["region", "epoch"],
+        "heartbeat": ["region"], "fail": ["region", "to", "force", "epoch", "primaryIsOff", "progress"],
+        "switchover": ["region", "epoch", "withinMs", "progress"], "set-lease": ["leaseMs"],
+        "lease": ["region", "process", "drained"],
+        "lead": ["after", "waitMs"],
         "readmit": ["region", "maximumPending", "force", "epoch"], "clear-resync": ["region"],
         "pause": ["region", "reason", "untilMs"], "resume": ["region", "untilMs"], "drop-excess": ["region"],
         "set-limits": ["region", "entries", "bytes", "ageMs", "overflow", "sharePercent"],
@@ -45,7 +48,11 @@ package final class ControlSession: Sendable {
     var hasLoans: Bool { loans.withLock { !$0.isEmpty } }
 
     /// Executes a request, and returns its answer.
-    package func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+    ///
+    /// `tell`: Gets the messages of the kind `progress` that the request asks for.
+    package func answer(_ request: ControlMessage, tell: @escaping @Sendable (ControlMessage) -> Void)
+        async throws(HoldfastError) -> ControlMessage
+    {
         guard let target = target() else { throw .serviceEnds }
         try check(request)
         switch request.kind {
@@ -56,6 +63,14 @@ package final class ControlSession: Sendable {
             return ControlMessage("ok", ["nowMs": target.now])
         case "health": return ControlMessage("ok", try await target.health().members(target.board))
         case "batch": return try await batch(request, target)
+        case "lease": return ControlMessage("ok", try await target.lease(try request.read(LeaseRequest.init)).members)
+        case "lead":
+            let (epoch, wait) = try request.read { (members) throws(JSONError) in
+                (try members.optional("after", UInt64.self), try Self.wait(members))
+            }
+            return ControlMessage("ok", try await target.lead(after: epoch, within: wait).members)
+        case "fail", "switchover":
+            return ControlMessage("ok", FailoverOutcome.promotion(try await changeLead(request, target, tell)).members)
         case "accept-clock":
             let before = target.now
             try await target.acceptClock()
@@ -66,8 +81,31 @@ package final class ControlSession: Sendable {
             }
             guard let command else { preconditionFailure("the kind '\(request.kind)' has no command") }
             let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
-            return ControlMessage("ok", try await target.perform(command, adding: puts, by: caller).members)
+            return ControlMessage("ok", try await target.perform(command, adding: puts).members)
         }
+    }
+
+    private func changeLead(
+        _ request: ControlMessage,
+        _ target: any ControlTarget,
+        _ tell: @escaping @Sendable (ControlMessage) -> Void
+    ) async throws(HoldfastError) -> Promotion {
+        let (command, region, closing, within, tells) = try request.read { (members) throws(JSONError) in
+            (
+                try FailoverCommand(request.kind, members), try members.required("region", RegionID.self),
+                try members.optional("primaryIsOff", UInt64.self), try members.optional("withinMs", UInt32.self),
+                try members.optional("progress") == true
+            )
+        }
+        guard let command else { preconditionFailure("the kind '\(request.kind)' has no command") }
+        let change = LeadChange(target, by: caller) { progress in
+            let members: Members = [
+                "stage": progress.stage.rawValue, "closing": progress.closing?.number, "text": "\(progress)",
+            ]
+            if tells { tell(ControlMessage("progress", members)) }
+        }
+        if let closing { return try await change.finishAtOnce(closing, of: region) }
+        return try await change.run(command, within: within.map { Int64($0) } ?? LeadChange.withinMilliseconds)
     }
 
     private func check(_ request: ControlMessage) throws(HoldfastError) {

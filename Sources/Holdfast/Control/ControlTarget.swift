@@ -2,10 +2,25 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// A controller as a ``ControlSession`` uses it: a standalone one, or that of a replica.
+/// A controller as a ``ControlSession`` and a ``LeadChange`` use it: a standalone one, or that of a replica.
 package protocol ControlTarget: StoreQueues {
     /// Whether a replicated log decides the changes.
     var isReplica: Bool { get }
+    /// The failover machine as this process knows it, after a commit; nil before a log has a deployment.
+    var machine: FailoverMachine? { get }
+    var leases: LeaseBook { get }
+
+    /// The machine with every change that was durable before this call, and with no other one.
+    func newest() async throws(HoldfastError) -> FailoverMachine
+
+    /// Whether a replay empties the queue of a region, so that a handover can wait for it.
+    func isSent(_ region: RegionID) -> Bool
+
+    /// Executes a command that can change the lead; `caller` is its source, for the log.
+    func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome
+
+    /// Ends a closing that nobody drives; after an error, the next call tries again.
+    func endOverdueClosing() async
 
     /// Appends writes with an identity, or `new` ones without.
     func append(
@@ -19,8 +34,7 @@ package protocol ControlTarget: StoreQueues {
     /// Does all that the controller's call for a command does, which can take several commands.
     ///
     /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
-    /// `caller`: The source of the command, for the log.
-    func perform(_ command: FailoverCommand, adding puts: [Int], by caller: String) async throws(HoldfastError)
+    func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError)
         -> FailoverOutcome
 
     func health() async throws(HoldfastError) -> Health
@@ -33,6 +47,26 @@ package protocol ControlTarget: StoreQueues {
 
 extension OwnQueues: ControlTarget {
     package var isReplica: Bool { false }
+    package var machine: FailoverMachine? { controller.failover.committed }
+    package var leases: LeaseBook { controller.leases }
+
+    package func newest() async throws(HoldfastError) -> FailoverMachine {
+        // The transaction fails if another process has taken the store, and its end waits for the disk.
+        try await store.transact(isShort: true) { [failover = controller.failover] (_) throws(HoldfastError) in
+            failover.working
+        }
+    }
+
+    package func isSent(_ region: RegionID) -> Bool {
+        guard board.status(of: region)?.failures ?? 0 == 0 else { return false }
+        return board.isLent(region) || (try? store.checkClaim(region)) == nil
+    }
+
+    package func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome {
+        try await controller.execute(command, adding: [], by: caller)
+    }
+
+    package func endOverdueClosing() async { _ = try? await controller.endOverdueClosing() }
 
     package func append(
         _ writes: [OutstandingWrite],
@@ -44,7 +78,7 @@ extension OwnQueues: ControlTarget {
         try await controller.append(writes, new: new, to: regions, ifEpoch, waitMilliseconds)
     }
 
-    package func perform(_ command: FailoverCommand, adding puts: [Int], by caller: String) async throws(HoldfastError)
+    package func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError)
         -> FailoverOutcome
     {
         switch command {
@@ -55,7 +89,7 @@ extension OwnQueues: ControlTarget {
             return .count(try await controller.dropDeadLetters(region, selection), isLast: true)
         case .setLimits(let region, let limits): try await controller.setLimits(limits, for: region)
         case .setTotalLimits(let limits): try await controller.setTotalLimits(limits)
-        default: return try await controller.execute(command, adding: puts, by: caller)
+        default: return try await controller.execute(command, adding: puts)
         }
         return .done
     }

@@ -44,7 +44,8 @@ extension ControlMessage {
             self.init("park", members)
         case .retryDead(let region, let selection, _): self.init("retry-dead", selection.members(region))
         case .dropDead(let region, let selection, _): self.init("drop-dead", selection.members(region))
-        case .configure, .observe, .append, .drain, .raiseVersion: return nil
+        case .setLease(let milliseconds): self.init("set-lease", ["leaseMs": milliseconds])
+        case .configure, .closing, .observe, .append, .drain, .raiseVersion: return nil
         }
     }
 }
@@ -52,6 +53,10 @@ extension ControlMessage {
 extension FailoverCommand {
     /// The command of a request; nil if its kind is that of no command.
     init?(_ kind: String, _ members: Members) throws(JSONError) {
+        if kind == "set-lease" {
+            self = .setLease(try members.optional("leaseMs"))
+            return
+        }
         if kind == "set-total-limits" {
             let (entries, bytes): (UInt64?, UInt64?) = (try members.optional("entries"), try members.optional("bytes"))
             self = .setTotalLimits(TotalLimits(entriesMax: entries, bytesMax: bytes))
@@ -67,9 +72,7 @@ extension FailoverCommand {
         case "fail":
             let successor: RegionID? = try members.optional("to")
             guard successor != nil || !force else { throw JSONError("\"force\" needs \"to\"") }
-            self =
-                successor.map { .replacePrimary(region, with: $0, force: force, ifEpoch: epoch) }
-                ?? .demoteAndPromote(region, ifEpoch: epoch)
+            self = .failover(of: region, to: successor, force: force, ifEpoch: epoch)
         case "switchover": self = .switchover(region, ifEpoch: epoch)
         case "readmit":
             let most: UInt64 = try members.optional("maximumPending") ?? 0
@@ -103,7 +106,7 @@ extension FailoverOutcome {
         case .promotion(let promotion):
             [
                 "failed": promotion.failed, "promoted": promotion.promoted, "epoch": promotion.epoch,
-                "events": promotion.events,
+                "events": promotion.events, "closedMs": promotion.closedMilliseconds,
             ]
         case .appended(let receipts): ["receipts": receipts]
         case .acknowledged(let receipt):
@@ -129,7 +132,9 @@ extension FailoverOutcome {
                 let (failed, epoch): (RegionID, UInt64) = (
                     try members.required("failed"), try members.required("epoch")
                 )
-                return .promotion(Promotion(failed: failed, promoted: promoted, epoch: epoch, events: events))
+                var promotion = Promotion(failed: failed, promoted: promoted, epoch: epoch, events: events)
+                promotion.closedMilliseconds = try members.optional("closedMs")
+                return .promotion(promotion)
             }
             guard let acknowledged: UInt64 = try members.optional("acknowledged") else { return .events(events) }
             return .acknowledged(

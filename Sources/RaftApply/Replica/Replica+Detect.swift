@@ -84,7 +84,19 @@ extension Replica {
         if let silences = watch.look(machine, heard: heard, now: clock.now.time, isLeading: isLeading) {
             _ = try await session.execute(.observe(silences))
         }
-        if isLeading { try await replacePrimary(session) }
+        guard isLeading else { return }
+        try await replacePrimary(session)
+        try await endOverdueClosing(session)
+    }
+
+    /// Ends a closing that nobody drives.
+    func endOverdueClosing(_ session: ReplicaSession) async throws(HoldfastError) {
+        guard let machine = stateMachine.machine, let step = leases.overdueStep(machine, now: clock.now.time) else {
+            return
+        }
+        guard case .promotion(let promotion) = try await session.execute(step) else { return }
+        if machine.leases.closing?.kind == .automaticFailover { replaced.withLock { $0 += 1 } }
+        for event in promotion.events { options.logger.lead(event, by: "the failure detector") }
     }
 
     /// Promotes another region if the acting primary is suspect and automatic failover is on.
@@ -94,6 +106,14 @@ extension Replica {
         else { return }
         // Try the command on a copy first, because each refused command would be an entry of the log.
         var trial = machine
+        if machine.leases.needsClosing {
+            guard (try? trial.closeForFailover(of: primary.region, .automaticFailover, now: stateMachine.time)) != nil
+            else { return }
+            _ = try await session.execute(
+                .closing(.failover(of: primary.region, .automaticFailover, ifEpoch: machine.epoch))
+            )
+            return
+        }
         guard (try? trial.demoteAndPromote(primary.region, pending: [:], now: stateMachine.time)) != nil else { return }
         do throws(HoldfastError) {
             let command = FailoverCommand.demoteAndPromote(primary.region, ifEpoch: machine.epoch)

@@ -70,6 +70,7 @@ public final class Replica: Sendable {
     let applied: AppliedSignal
     let proposals: ProposalTable
     let board = ReplayBoard()
+    let leases: LeaseBook
     let growth = Lock(LogGrowth())
     /// When this member last heard from each region, by its own clock.
     let heard = Lock<[RegionID: Int64]>([:])
@@ -160,6 +161,7 @@ public final class Replica: Sendable {
         self.engine = engine
         self.source = source
         self.options = options
+        leases = LeaseBook(time)
         clock = LogClock(time, stateMachine.time)
         applied = AppliedSignal(stateMachine.applied.index)
         proposals = ProposalTable(options)

@@ -15,7 +15,7 @@ extension FailoverCommand {
         case configure = 16
         case heartbeat, observe, demoteAndPromote, switchover, readmit, pause, resume, clearResync, append, acknowledge
         case drain, setLimits, setTotalLimits, setReplaySettings, park, retryDead, dropDead, raiseVersion, setAttempts
-        case replacePrimary, take, dropExcess
+        case replacePrimary, take, dropExcess, configureWithLease, setLease, closing
     }
 
     /// Whether commands of this kind queue writes.
@@ -25,7 +25,10 @@ extension FailoverCommand {
     package var kind: UInt8 {
         let kind: Kind =
             switch self {
-            case .configure: .configure
+            case .configure(let configuration, _, _, _):
+                configuration.leaseMilliseconds == nil ? .configure : .configureWithLease
+            case .setLease: .setLease
+            case .closing: .closing
             case .heartbeat: .heartbeat
             case .observe: .observe
             case .demoteAndPromote: .demoteAndPromote
@@ -63,6 +66,9 @@ extension FailoverCommand {
             bytes.append(optional: limits) { $0.append(field: Self.encoded($1)) }
             bytes.append(force ? 1 : 0)
             bytes.append(epoch: ifEpoch)
+            if let lease = configuration.leaseMilliseconds { bytes.append(bigEndian: lease) }
+        case .setLease(let lease): bytes.append(optional: lease) { $0.append(bigEndian: $1) }
+        case .closing(let step): bytes = step.encoded()
         case .heartbeat(let region), .clearResync(let region), .dropExcess(let region): bytes.append(region: region)
         case .observe(let silences):
             bytes.append(bigEndian: UInt16(silences.count))
@@ -158,7 +164,9 @@ extension FailoverCommand {
 
     private static func decode(_ kind: Kind, _ reader: inout ByteReader) throws(FormatError) -> Self {
         switch kind {
-        case .configure: return try configure(&reader)
+        case .configure, .configureWithLease: return try configure(&reader, hasLease: kind == .configureWithLease)
+        case .setLease: return .setLease(try reader.flag("lease") ? try reader.signed("lease") : nil)
+        case .closing: return .closing(try ClosingStep(&reader))
         case .heartbeat: return .heartbeat(try reader.region("region"))
         case .clearResync: return .clearResync(try reader.region("region"))
         case .observe: return try observe(&reader)
@@ -212,13 +220,14 @@ extension FailoverCommand {
         }
     }
 
-    private static func configure(_ reader: inout ByteReader) throws(FormatError) -> Self {
+    private static func configure(_ reader: inout ByteReader, hasLease: Bool) throws(FormatError) -> Self {
         let fields = try reader.field("configuration")
-        let configuration = try ControllerRows.configuration(decoding: fields.span)
+        var configuration = try ControllerRows.configuration(decoding: fields.span)
         var limits: QueueLimits?
         if try reader.flag("limits") { limits = try Self.limits(&reader) }
-        let force = try reader.flag("force")
-        return .configure(configuration, limits: limits, force: force, ifEpoch: try reader.epoch())
+        let (force, ifEpoch) = (try reader.flag("force"), try reader.epoch())
+        if hasLease { configuration.leaseMilliseconds = try reader.signed("lease") }
+        return .configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)
     }
 
     private static func observe(_ reader: inout ByteReader) throws(FormatError) -> Self {

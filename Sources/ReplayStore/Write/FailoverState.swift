@@ -41,6 +41,9 @@ package final class FailoverState: Sendable {
     /// The machine as of the last commit, with the heartbeats that came after it.
     package var committed: FailoverMachine { machines.withLock { $0.committed } }
 
+    /// The machine with the changes of the running transaction.
+    package var working: FailoverMachine { machines.withLock { $0.working } }
+
     /// The milliseconds since the times of the regions' last heartbeats were stored.
     package func millisecondsSinceStored(now: Timestamp) -> Int64 {
         machines.withLock { now.milliseconds(since: $0.stored?.time ?? now) }

@@ -1,6 +1,6 @@
 private import Platform
 package import RegionFailover
-private import ReplayFormat
+internal import ReplayFormat
 
 /// The failover machine's snapshot, as rows of the table `controller`.
 package enum MachineRows {
@@ -12,12 +12,35 @@ package enum MachineRows {
     ) throws(HoldfastError) {
         transaction.core.epoch = snapshot.epoch
         for (key, fields) in rows(snapshot, over: stored) { try transaction.put(fields, key: key, in: .controller) }
+        if snapshot.leases != stored?.leases || snapshot.configuration != stored?.configuration {
+            try storeLeases(snapshot, over: stored, &transaction)
+        }
         guard snapshot.regions != stored?.regions else { return }
         FaultPoint.reach(.controllerRow)
         let left = Set(snapshot.regions.map(\.region))
         for region in stored?.regions.map(\.region) ?? [] where !left.contains(region) {
             try transaction.delete(Key.controllerRegion(region), in: .controller)
         }
+    }
+
+    /// The key of the row that only a store with leases has, and a replica's store after its first closing.
+    package static let leasesKey = Key.controller(ControllerRows.Name.leases.rawValue)
+
+    private static func storeLeases(
+        _ snapshot: FailoverMachine.Snapshot,
+        over stored: FailoverMachine.Snapshot?,
+        _ transaction: inout StoreTransaction
+    ) throws(HoldfastError) {
+        let (core, record) = (transaction.core, snapshot.leases)
+        // Without leases, a standalone store may forget a closing in a crash. Replicas must all know the same.
+        if record.needsClosing || core.isReplicated && record.closings > 0 {
+            let fields = ControllerRows.leases(snapshot.configuration.leaseMilliseconds, record)
+            try transaction.put(fields, key: leasesKey, in: .controller)
+        } else if stored?.leases.needsClosing == true {
+            try transaction.delete(leasesKey, in: .controller)
+        }
+        guard core.superblock.hasLeases != record.needsClosing else { return }
+        (core.superblock.hasLeases, core.superblockChanged) = (record.needsClosing, true)
     }
 
     /// Reads the snapshot that ``store(_:over:_:)`` wrote, for the regions that the store has.
@@ -62,10 +85,17 @@ package enum MachineRows {
         }
         var snapshot = decoded
         snapshot.regions = statuses
+        if let fields = rows[leasesKey] {
+            (snapshot.configuration.leaseMilliseconds, snapshot.leases) = try format("The row of the leases") {
+                () throws(FormatError) in try ControllerRows.leases(decoding: fields.span)
+            }
+        }
         return snapshot
     }
 
     /// The rows in which `snapshot` differs from `stored`, as keys and fields; all rows when `stored` is nil.
+    ///
+    /// That of the leases is not among them.
     package static func rows(
         _ snapshot: FailoverMachine.Snapshot,
         over stored: FailoverMachine.Snapshot? = nil

@@ -73,8 +73,16 @@ struct Recovery {
             )
         }
         var snapshot: FailoverMachine.Snapshot
+        // Leases stay on, since services rely on them.
+        var leased = configuration
+        let lease = rows.controller[MachineRows.leasesKey].flatMap { fields in
+            try? ControllerRows.leases(decoding: fields.span).0
+        }
+        leased.leaseMilliseconds = lease.flatMap {
+            FailoverConfiguration.leaseMillisecondsRange.contains($0) ? $0 : nil
+        }
         do throws(FailoverError) {
-            snapshot = try FailoverMachine(configuration: configuration, now: now).snapshot
+            snapshot = try FailoverMachine(configuration: leased, now: now).snapshot
         } catch {
             throw HoldfastError(error)
         }
@@ -167,6 +175,7 @@ struct Recovery {
             (superblock.created, superblock.mode) = (old.created, old.mode)
         }
         superblock.nextQueue = next
+        superblock.hasLeases = snapshot.leases.needsClosing
         for (name, fields) in superblock.encoded() {
             try loader.put(fields, key: Key.text(name.rawValue), in: .superblock)
         }
@@ -211,6 +220,8 @@ struct Recovery {
             return snapshot.configuration.regions.contains(region)
         }
         for (key, value) in MachineRows.rows(snapshot) { fields[key] = value }
+        let leases = ControllerRows.leases(snapshot.configuration.leaseMilliseconds, snapshot.leases)
+        fields[MachineRows.leasesKey] = snapshot.leases.needsClosing ? leases : nil
         let kept = rows.history.keys.sorted().suffix(snapshot.configuration.historyCapacity)
         let last = kept.last ?? 0
         let eventsKey = Key.controller(ControllerRows.Name.events.rawValue)

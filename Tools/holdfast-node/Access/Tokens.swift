@@ -84,7 +84,7 @@ struct Tokens: Sendable {
 extension APIRequest {
     private static let probes: Set<String> = ["/live", "/ready", "/health"]
     /// The changes that services make; operators make the others.
-    private static let writes: Set<String> = ["/append", "/acknowledge", "/drain", "/heartbeat"]
+    private static let writes: Set<String> = ["/append", "/acknowledge", "/drain", "/heartbeat", "/lead"]
 
     /// The role that the request needs; nil if everyone may send it.
     fileprivate var role: Role? {

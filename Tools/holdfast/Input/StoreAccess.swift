@@ -49,13 +49,11 @@ final class StoreAccess: StoreReading {
         try await reaching { (control) throws(HoldfastError) in try await control.answer(request) }
     }
 
-    /// Executes a command as the controller's call for it does.
-    ///
-    /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
+    /// Executes a command as the controller's call for it does; `more` are other members of its request.
     @discardableResult
-    func execute(_ command: FailoverCommand, adding puts: [Int] = []) async throws(HoldfastError) -> FailoverOutcome {
+    func execute(_ command: FailoverCommand, _ more: Members = [:]) async throws(HoldfastError) -> FailoverOutcome {
         guard var request = ControlMessage(command) else { preconditionFailure("no verb gives the command \(command)") }
-        if !puts.isEmpty { request.members.all.append(("rowBytes", puts.json)) }
+        request.members.all += more.all
         return try FailoverOutcome(try await answer(request))
     }
 
@@ -128,6 +126,12 @@ final class StoreAccess: StoreReading {
     }
 }
 
+/// Prints why a change of the lead waits.
+@Sendable private func tell(_ progress: ControlMessage) {
+    guard HoldfastTool.takesText, let text = try? progress.members.required("text", String.self) else { return }
+    talk("holdfast: waiting: \(printable(text))")
+}
+
 /// Runs `body` on a queue: the few threads that run tasks must not be blocked.
 private func onQueue<Value: Sendable>(
     _ queue: DispatchQueue,
@@ -156,7 +160,7 @@ private struct OwnControl: Control {
     }
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
-        try await session.answer(request)
+        try await session.answer(request, tell: tell)
     }
 
     func close() async { await controller.close() }
@@ -198,7 +202,7 @@ private struct ServiceControl: Control {
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
         try await withTaskCancellationHandler {
-            await onQueue(queue) { () throws(HoldfastError) in try client.ask(request) }
+            await onQueue(queue) { () throws(HoldfastError) in try client.ask(request, tell: tell) }
         } onCancel: {
             client.end()
         }.get()

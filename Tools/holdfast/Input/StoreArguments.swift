@@ -48,7 +48,9 @@ struct StorePath: ParsableArguments {
 
 extension StoreOptions {
     /// The options for the tool: the library logs nothing, because the tool prints errors itself and `doctor` reports
-    /// the rest. The tool does not listen, because it has a store open only briefly.
+    /// the rest.
+    ///
+    /// The tool does not listen, because it has a store open only briefly.
     static var tool: Self {
         var options = Self(logger: .silent)
         options.listens = false

@@ -90,7 +90,7 @@ extension HoldfastError {
             && text.parts.contains(where: { if case .owner = $0.meaning { true } else { false } }):
             message +=
                 " This command works beside a service that listens on 'control.sock'. That process does not: it is "
-                + "another command, its version is too old, or its log says why. Use --wait 1h to wait for its end."
+                + "another command, a service with Holdfast 0.1.0, or its log says why. Use --wait 1h to wait for its end."
         case (.inUse, let path?) where HoldfastTool.verb == "compact":
             message += " So does 'holdfast compact \(shellQuoted(path)) --to \(Advice.beside(path, "-compact"))'."
         default: break

@@ -2,9 +2,12 @@ import Holdfast
 import HoldfastTesting
 import Logging
 import Platform
+import TextFormats
 
 /// The store of a replay, which is open during each operation and closed during long waits, so that other processes can
-/// use it. While a service has the store open, the operations go to that service.
+/// use it.
+///
+/// While a service has the store open, the operations go to that service.
 ///
 /// Only one task changes the store. Other tasks read it with ``look()``, which needs no lock.
 final class ReplayTurns: ReplayQueues {
@@ -216,7 +219,7 @@ extension ReplayTurns {
         adding puts: [Int]
     ) async throws(HoldfastError) -> FailoverOutcome {
         defer { signal.wakeAll() }
-        return try await opened().execute(command, adding: puts)
+        return try await opened().execute(command, ["rowBytes": puts.isEmpty ? nil : puts])
     }
 
     func heard(from region: RegionID) async {

@@ -46,6 +46,8 @@ struct Init: AsyncParsableCommand {
     var tiers: [[RegionID]] = []
     @Option(help: "How long a region may be silent before it becomes suspect.")
     var suspectAfterMs: Int64 = 15_000
+    @Option(help: ArgumentHelp("Turn leases of this length on: see 'region lease'.", valueName: "duration"))
+    var lease: LengthOfTime?
     @Option(help: "The number of events that the history keeps; 0: none.")
     var historyCapacity = 256
     @Option(help: "The most entries in each queue.")
@@ -67,6 +69,7 @@ struct Init: AsyncParsableCommand {
             historyCapacity: historyCapacity
         )
         configuration.firstPrimary = primary
+        configuration.leaseMilliseconds = lease.map { Int64(clamping: $0.milliseconds) }
         let limits = QueueLimits(entriesMax: limitEntries, bytesMax: limitBytes, overflow: overflow.policy)
         let controller = try await RegionFailoverController.create(
             at: store,

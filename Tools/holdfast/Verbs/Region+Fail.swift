@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import TextFormats
 
 extension Region {
     struct Fail: AsyncParsableCommand {
@@ -10,6 +11,9 @@ extension Region {
                 'holdfast region plan' says which region that is. Outstanding writes and dead letters do not prevent the \
                 promotion; the output has their numbers. Pass the new epoch to every system that must refuse requests \
                 from the old primary.
+
+                With leases, the command waits until those of the old primary have ended, and prints the number of its \
+                closing meanwhile. To skip the wait, switch the region off then, and give that number to a second command.
 
                 Examples:
                   holdfast region fail ./store us-east-1 --if-epoch 1
@@ -27,20 +31,32 @@ extension Region {
         var successor: RegionID?
         @Flag(help: "With --to: promote the region even if it is silent or in no tier.")
         var force = false
+        @Option(
+            help: ArgumentHelp(
+                "Finish this failover at once: the region was switched off after it began.",
+                valueName: "closing"
+            )
+        )
+        var primaryIsOff: UInt64?
         @OptionGroup var epoch: EpochOption
 
         func validate() throws {
+            guard primaryIsOff == nil || successor == nil else {
+                throw ValidationError("--primary-is-off finishes a failover that has begun, so it takes no --to.")
+            }
             guard force, successor == nil else { return }
             throw ValidationError("--force needs --to, the region that leads then.")
         }
 
         func run() async throws {
             do {
-                let (region, ifEpoch) = (target.region, epoch.ifEpoch)
-                try await target.promote(
-                    successor.map { .replacePrimary(region, with: $0, force: force, ifEpoch: ifEpoch) }
-                        ?? .demoteAndPromote(region, ifEpoch: ifEpoch)
+                let command = FailoverCommand.failover(
+                    of: target.region,
+                    to: successor,
+                    force: force,
+                    ifEpoch: epoch.ifEpoch
                 )
+                try await target.promote(command, ["primaryIsOff": primaryIsOff])
             } catch let error as HoldfastError where error.code == .noSecondaryAvailable {
                 var failure = Failure(error)
                 failure.next = "holdfast region plan \(shellQuoted(target.argument.store))"

@@ -29,7 +29,10 @@ extension Region {
                 try printer.row(state.machine.fields(status, queue, now: state.now) + [Field(flags: queue.flags)])
             }
             let shown = state.queues.filter { region == nil || $0.region == region }
-            try printer.end(empty: "The deployment has no region.", notes: shown.compactMap(\.pauseText))
+            try printer.end(
+                empty: "The deployment has no region.",
+                notes: (shown.map(\.pauseText) + [state.machine.closingText]).compactMap(\.self)
+            )
         }
     }
 }

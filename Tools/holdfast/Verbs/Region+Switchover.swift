@@ -1,14 +1,19 @@
 import ArgumentParser
 import Holdfast
+import TextFormats
 
 extension Region {
     struct Switchover: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "switchover",
-            abstract: "Make a live region with an empty queue the acting primary.",
+            abstract: "Move the lead to a live region, without losing a write.",
             discussion: """
-                Dead letters do not prevent the switchover, but the region has not received them. The output has their \
-                number, and the commands to retry or drop them.
+                While a service sends the region's queue, this works under load. It waits until the region is less than a \
+                second behind, stops the writers, waits for the last writes, and moves the lead. Otherwise the queue must \
+                be empty.
+
+                With leases, the old primary must confirm that its writes are in the queues, and dead letters prevent the \
+                move. Without leases, the output has their number, and the commands to retry or drop them.
 
                 Example:
                   holdfast region switchover ./store eu-west-1
@@ -16,10 +21,20 @@ extension Region {
         )
 
         @OptionGroup var target: Target
+        @Option(
+            help: ArgumentHelp(
+                "How long writers may wait after the leases have ended (default 5s).",
+                valueName: "duration"
+            )
+        )
+        var within: LengthOfTime?
         @OptionGroup var epoch: EpochOption
 
         func run() async throws {
-            try await target.promote(.switchover(target.region, ifEpoch: epoch.ifEpoch))
+            try await target.promote(
+                .switchover(target.region, ifEpoch: epoch.ifEpoch),
+                ["withinMs": within.map { UInt32(clamping: $0.milliseconds) }]
+            )
         }
     }
 }

@@ -13,7 +13,7 @@ struct Region: ParsableCommand {
             """,
         subcommands: [
             Status.self, Plan.self, Fail.self, Heartbeat.self, Readmit.self, Switchover.self, Pause.self, Resume.self,
-            ClearResync.self, Limits.self, Replay.self,
+            ClearResync.self, Limits.self, Replay.self, LeaseTime.self, Follow.self,
         ]
     )
 
@@ -47,9 +47,10 @@ struct Region: ParsableCommand {
         }
 
         /// Runs a command that changes the acting primary, and prints the result.
-        func promote(_ command: FailoverCommand) async throws {
+        func promote(_ command: FailoverCommand, _ more: Members) async throws {
             let (promotion, missing) = try await argument.withStore { store in
-                let promotion = try await store.execute(command).promotion
+                let promotion = try await store.execute(command, Members(more.all + [("progress", true.json)]))
+                    .promotion
                 return (promotion, promotion.missing(try? await store.state().plan()))
             }
             let pending = promotion.pending
@@ -63,6 +64,9 @@ struct Region: ParsableCommand {
                 Field(json: "deadLetters", pending.dead), Field(json: "missing", JSON.object(missing)),
                 Field(json: "events", promotion.events),
             ]
+            if let closed = promotion.closedMilliseconds {
+                fields.append(Field("closedMs", closed, as: "writers waited", "up to \(durationText(closed))"))
+            }
             if pending.dead > 0 {
                 fields += [
                     Field(

@@ -1,0 +1,74 @@
+private import Platform
+package import RegionFailover
+package import ReplayStore
+
+// What both controllers do for the writers of the regions.
+
+extension ControlTarget {
+    /// The machine as this process knows it; throws if it cannot change any more.
+    func present() throws(HoldfastError) -> FailoverMachine {
+        try store.checkUsable()
+        guard let machine else {
+            throw HoldfastError(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
+        }
+        return machine
+    }
+
+    /// Answers the request for a lease.
+    package func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease {
+        let region = request.region
+        guard try present().configuration.regions.contains(region) else { throw .unknownRegion(region) }
+        // The answer is right also if these steps fail, such as on a full disk. The next request tries again.
+        _ = try? await perform(.heartbeat(region), adding: [])
+        if let step = leases.confirmation(by: request, try present()) {
+            _ = try? await execute(step, by: "a lease request")
+        }
+        await endOverdueClosing()
+        // A refusal is safe from any state.
+        let known = try present()
+        return Lease(known.lease(for: region) == nil ? known : try await newest(), for: region)
+    }
+
+    /// The lead, once its epoch is above `epoch`, or after the time.
+    package func lead(after epoch: UInt64?, within milliseconds: Int64) async throws(HoldfastError) -> Lead {
+        let end = System.elapsedMilliseconds + milliseconds
+        while true {
+            let version = leases.promotions.version(of: nil)
+            let (lead, left) = (Lead(try present()), end - System.elapsedMilliseconds)
+            // A replica can be behind the caller.
+            guard let epoch, lead.epoch <= epoch, left > 0, !Task.isCancelled else { return lead }
+            // Only a standalone controller signals its promotions.
+            await leases.promotions.wait(for: nil, after: version, atMost: min(left, isReplica ? 20 : 1000))
+        }
+    }
+
+    /// The present lead and each later one, until the store is closed.
+    package var leads: AsyncStream<Lead> {
+        let last = Lock<UInt64?>(nil)
+        return AsyncStream {
+            while !Task.isCancelled {
+                do throws(HoldfastError) {
+                    let (epoch, lead) = (
+                        last.withLock { $0 }, try await self.lead(after: last.withLock { $0 }, within: 60_000)
+                    )
+                    guard lead.epoch > epoch ?? 0 else { continue }
+                    last.withLock { $0 = lead.epoch }
+                    return lead
+                } catch {
+                    // A replica gets its deployment later, and closes a store when it takes a snapshot.
+                    guard error.code == .notConfigured || self.isReplica && (try? self.store.checkUsable()) != nil
+                    else { return nil }
+                    try? await Task.sleep(for: .milliseconds(100))
+                }
+            }
+            return nil
+        }
+    }
+
+    /// Holds back an append for the target of a handover without leases, since nothing else stops its writer.
+    package func waitOutHandover(to regions: [RegionID]) async {
+        while let record = machine?.leases, let closing = record.closing, !record.needsClosing, now <= closing.deadline,
+            closing.successor.map(regions.contains) == true, (try? await Task.sleep(for: .milliseconds(2))) != nil
+        {}
+    }
+}

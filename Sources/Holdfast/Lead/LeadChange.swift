@@ -1,0 +1,261 @@
+private import Platform
+package import RegionFailover
+package import ReplayStore
+internal import Synchronization
+
+/// Drives one change of the acting primary: in one step if it can, and otherwise through a closing.
+package struct LeadChange {
+    /// The time from the end of the leases to the deadline of a handover, unless the caller gives another one.
+    package static let withinMilliseconds: Int64 = 5000
+    /// The age of the target's oldest missing write below which the old primary is closed, in milliseconds.
+    private static let behindMilliseconds: Int64 = 1000
+
+    private let target: any ControlTarget
+    private let caller: String
+    private let tell: (LeadProgress) -> Void
+    /// The last progress, and when it was told.
+    private var told: (progress: LeadProgress, at: Int64)?
+
+    /// Prepares a change.
+    ///
+    /// `caller`: The source of the change, for the log.
+    /// `progress`: Called when the reason of a wait changes, and once a second.
+    package init(
+        _ target: any ControlTarget,
+        by caller: String = "a call",
+        progress: @escaping (LeadProgress) -> Void = { _ in }
+    ) {
+        (self.target, self.caller, tell) = (target, caller, progress)
+    }
+
+    /// Does what `switchover`, `demoteAndPromote` or `replacePrimary` asks for.
+    package consuming func run(_ command: FailoverCommand, within: Int64 = withinMilliseconds)
+        async throws(HoldfastError) -> Promotion
+    {
+        do throws(HoldfastError) {
+            if target.machine?.leases.needsClosing != true {
+                return try await target.execute(command, by: caller).promotion
+            }
+        } catch {
+            // Leases were turned on meanwhile, or a replay can empty the queue.
+            let isSent = error.code == .replayPending && error.region.map(target.isSent) == true
+            guard isSent || error.field == FailoverConfiguration.leaseField else { throw error }
+        }
+        switch command {
+        case .switchover(let region, let epoch):
+            return try await handOver(to: region, epoch, within: min(within, 3_600_000))
+        case .demoteAndPromote(let region, let epoch):
+            return try await failOver(region, .failover(to: nil, force: false), epoch)
+        case .replacePrimary(let region, let successor, let force, let epoch):
+            return try await failOver(region, .failover(to: successor, force: force), epoch)
+        default: preconditionFailure("\(command) changes no lead")
+        }
+    }
+
+    // MARK: A failover
+
+    private mutating func failOver(_ failed: RegionID, _ kind: Closing.Kind, _ ifEpoch: UInt64?)
+        async throws(HoldfastError) -> Promotion
+    {
+        let number = try await execute(.failover(of: failed, kind, ifEpoch: ifEpoch)).settled.count
+        let start = target.source.elapsedMilliseconds
+        var promotion: Promotion?
+        while promotion == nil {
+            let machine = try target.present()
+            guard machine.leases.closing?.number == number else {
+                // Somebody has said that the primary is off, or another process has waited long enough.
+                guard machine.actingPrimary != failed else { throw Self.overtaken(number, machine) }
+                promotion = Promotion(failed: failed, promoted: machine.actingPrimary, epoch: machine.epoch, events: [])
+                break
+            }
+            let left = target.leases.waitLeft(machine)
+            if left < 0 {
+                do throws(HoldfastError) { promotion = try await finish(number, of: failed) } catch {
+                    guard error.attempted == "closing" else { throw error }
+                }
+                continue
+            }
+            note(progress(.leases, machine, since: start))
+            guard await Self.pause() else {
+                throw HoldfastError(
+                    code: .outcomeUnknown,
+                    message:
+                        "The task was cancelled after '\(failed)' was closed. The controller finishes the failover."
+                )
+            }
+        }
+        guard var promotion else { preconditionFailure("the loop ends with a promotion") }
+        promotion.closedMilliseconds = target.source.elapsedMilliseconds - start
+        return promotion
+    }
+
+    /// Finishes the failover with this closing at once.
+    package func finishAtOnce(_ number: UInt64, of failed: RegionID) async throws(HoldfastError) -> Promotion {
+        let machine = try await target.newest()
+        guard machine.actingPrimary == failed, let closing = machine.leases.closing, closing.number == number,
+            !closing.isHandover
+        else {
+            throw HoldfastError(
+                code: .illegalTransition,
+                message: "No failover of '\(failed)' is under way as closing \(number). Nothing changed. Begin the "
+                    + "failover first, then make sure that the region is off, and name the closing that it shows.",
+                region: failed
+            )
+        }
+        return try await finish(number, of: failed)
+    }
+
+    private func finish(_ number: UInt64, of failed: RegionID) async throws(HoldfastError) -> Promotion {
+        guard case .promotion(let promotion) = try await execute(.finish(number)) else {
+            throw HoldfastError(
+                code: .noSecondaryAvailable,
+                message:
+                    "No region can take over any more, so the failover is withdrawn, and '\(failed)' stays the acting primary.",
+                region: failed
+            )
+        }
+        return promotion
+    }
+
+    // MARK: A planned move
+
+    private mutating func handOver(to region: RegionID, _ ifEpoch: UInt64?, within: Int64) async throws(HoldfastError)
+        -> Promotion
+    {
+        try await catchUp(region, ifEpoch, within: within)
+        let leases = target.leases
+        leases.handovers.add(1, ordering: .sequentiallyConsistent)
+        defer { leases.handovers.subtract(1, ordering: .sequentiallyConsistent) }
+        let number = try await execute(.handover(to: region, withinMilliseconds: within, ifEpoch: ifEpoch)).settled
+            .count
+        do throws(HoldfastError) {
+            return try await finishHandover(number, to: region, within: within)
+        } catch {
+            // In a task of its own, since this one may be cancelled. If it fails, the deadline ends the closing.
+            await Task { [target, caller] in _ = try? await target.execute(.closing(.withdraw(number)), by: caller) }
+                .value
+            throw error
+        }
+    }
+
+    /// Waits while writes go on, until the region is less than a second behind; gives up if it stops gaining.
+    private mutating func catchUp(_ region: RegionID, _ ifEpoch: UInt64?, within: Int64) async throws(HoldfastError) {
+        var best = (age: Int64.max, entries: UInt64.max, at: System.elapsedMilliseconds)
+        var machine = try await target.newest()
+        while true {
+            do throws(FailoverError) { try machine.checkEpoch(ifEpoch) } catch { throw HoldfastError(error) }
+            var progress = LeadProgress(stage: .catchingUp, primary: machine.actingPrimary)
+            try await look(at: region, machine, &progress)
+            let (queue, now) = (progress.behind, System.elapsedMilliseconds)
+            if queue.oldestMilliseconds < Self.behindMilliseconds { return }
+            if queue.oldestMilliseconds < best.age || queue.entries < best.entries {
+                best = (min(best.age, queue.oldestMilliseconds), min(best.entries, queue.entries), now)
+            }
+            note(progress)
+            guard now - best.at <= within else { throw late(region, within) }
+            guard await Self.pause() else { throw Self.cancelled }
+            machine = try target.present()
+        }
+    }
+
+    private mutating func finishHandover(_ number: UInt64, to region: RegionID, within: Int64)
+        async throws(HoldfastError) -> Promotion
+    {
+        let start = target.source.elapsedMilliseconds
+        // The system's clock too, since the controller's may be one of a test that stands still.
+        var end: Int64?
+        while true {
+            let machine = try target.present()
+            guard let closing = machine.leases.closing, closing.number == number else {
+                throw told?.progress.closing.map { target.now > $0.deadline } == true
+                    ? late(region, within) : Self.overtaken(number, machine)
+            }
+            let isWaiting = target.leases.waitLeft(machine) >= 0
+            let isAsking = machine.leases.needsClosing && closing.stage != .confirmed
+            if !isWaiting, isAsking, closing.stage == .waiting { _ = try await execute(.advance(number, to: .asking)) }
+            var progress = progress(isWaiting ? .leases : isAsking ? .oldPrimary : .target, machine, since: start)
+            try await look(at: region, machine, &progress)
+            if progress.stage == .target, progress.behind.entries == 0 {
+                do throws(HoldfastError) {
+                    var promotion = try await execute(.finish(number)).promotion
+                    promotion.closedMilliseconds = target.source.elapsedMilliseconds - start
+                    return promotion
+                } catch {
+                    // Another write has come.
+                    guard error.code == .replayPending else { throw error }
+                }
+            }
+            note(progress)
+            if !isWaiting { end = end ?? System.elapsedMilliseconds + within }
+            guard System.elapsedMilliseconds <= end ?? .max else { throw late(region, within) }
+            guard await Self.pause() else { throw Self.cancelled }
+        }
+    }
+
+    /// Reads what the region lacks; throws if it cannot take over.
+    private func look(at region: RegionID, _ machine: FailoverMachine, _ progress: inout LeadProgress)
+        async throws(HoldfastError)
+    {
+        (progress.target, progress.behind) = (
+            region, QueueSummary(try await target.store.statistics(of: region), now: target.now)
+        )
+        do throws(FailoverError) { try machine.checkHandover(to: region, [region: progress.behind]) } catch {
+            throw HoldfastError(error)
+        }
+    }
+
+    // MARK: Steps and messages
+
+    private func execute(_ step: FailoverCommand.ClosingStep) async throws(HoldfastError) -> FailoverOutcome {
+        try await target.execute(.closing(step), by: caller)
+    }
+
+    private func progress(_ stage: LeadProgress.Stage, _ machine: FailoverMachine, since start: Int64) -> LeadProgress {
+        LeadProgress(
+            stage: stage,
+            primary: machine.actingPrimary,
+            closing: machine.leases.closing,
+            closedMilliseconds: target.source.elapsedMilliseconds - start,
+            leaseMilliseconds: max(0, target.leases.waitLeft(machine))
+        )
+    }
+
+    private mutating func note(_ progress: LeadProgress) {
+        let now = System.elapsedMilliseconds
+        let isDue = told.map { $0.progress.stage != progress.stage || now - $0.at >= 1000 } ?? true
+        told = (progress, isDue ? now : told?.at ?? now)
+        if isDue { tell(progress) }
+    }
+
+    /// Waits until the next look; false if the task is cancelled.
+    private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(5))) != nil }
+
+    private func late(_ region: RegionID, _ within: Int64) -> HoldfastError {
+        guard let progress = told?.progress else { preconditionFailure("a wait has told no progress") }
+        let isOfPrimary = progress.stage == .oldPrimary
+        let advice =
+            isOfPrimary ? "Check that its LeadKeeper runs, or use a failover." : "Check its replay, or allow more time."
+        var error = HoldfastError(
+            code: isOfPrimary ? .illegalTransition : .replayPending,
+            message:
+                "The switchover has waited \(within) ms in vain: \(progress). '\(progress.primary)' goes on leading. \(advice)",
+            region: isOfPrimary ? progress.primary : region
+        )
+        error.count = isOfPrimary ? nil : progress.behind.entries
+        return error
+    }
+
+    private static func overtaken(_ number: UInt64, _ machine: FailoverMachine) -> HoldfastError {
+        let other = machine.leases.closing.map { ", and closing \($0.number) is under way" } ?? ""
+        return HoldfastError(
+            code: .illegalTransition,
+            message:
+                "Closing \(number) was withdrawn or replaced. '\(machine.actingPrimary)' leads in epoch \(machine.epoch)\(other)."
+        )
+    }
+
+    private static let cancelled = HoldfastError(
+        code: .cancelled,
+        message: "The task was cancelled, and the lead has not moved."
+    )
+}

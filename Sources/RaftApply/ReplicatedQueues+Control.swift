@@ -1,0 +1,82 @@
+internal import Holdfast
+private import Logging
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+extension ReplicatedQueues: ControlTarget {
+    var isReplica: Bool { true }
+    var machine: FailoverMachine? { replica.stateMachine.machine }
+    var leases: LeaseBook { replica.leases }
+
+    func newest() async throws(HoldfastError) -> FailoverMachine { try await controller.machine(.linearizable) }
+
+    /// Only the leading member sends, so this one can only know that there is such work.
+    func isSent(_ region: RegionID) -> Bool {
+        replica.whileLeading != nil && replica.stateMachine.version >= FailoverCommand.choosingVersion
+    }
+
+    func append(
+        _ writes: [OutstandingWrite],
+        new: [NewWrite],
+        to regions: [RegionID],
+        _ ifEpoch: UInt64?,
+        _ waitMilliseconds: Int64
+    ) async throws(HoldfastError) -> [AppendReceipt] {
+        new.isEmpty
+            ? try await controller.append(writes, to: regions, ifEpoch: ifEpoch)
+            : try await controller.append(new: new, to: regions, ifEpoch: ifEpoch)
+    }
+
+    func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome {
+        if case .replacePrimary(_, let successor, _, _) = command {
+            let otherwise = ", or leave out the region's name: the plan says which region leads then"
+            try await controller.requireNewRules(
+                for: "demoteAndPromote",
+                of: successor,
+                "nobody can name the next primary",
+                otherwise: otherwise
+            )
+        }
+        let outcome = try await controller.execute(command)
+        guard let promoted, case .promotion(let promotion) = outcome else { return outcome }
+        for event in promotion.events { replica.options.logger.lead(event, by: caller) }
+        promoted(promotion)
+        return outcome
+    }
+
+    func endOverdueClosing() async { try? await replica.endOverdueClosing(controller.session) }
+
+    func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError) -> FailoverOutcome {
+        switch command {
+        case .heartbeat(let region): return .events(try await controller.heartbeat(region))
+        case .retryDead(let region, let selection, _):
+            return .count(try await controller.retryDeadLetters(region, selection), isLast: true)
+        case .dropDead(let region, let selection, _):
+            return .count(try await controller.dropDeadLetters(region, selection), isLast: true)
+        case .setLease: try await controller.requireNewRules(for: "configure", of: nil, "there are no leases")
+        case .take(let region, _):
+            try await controller.requireNewRules(for: "drain", of: region, "the tool cannot drain a queue")
+        case .dropExcess(let region):
+            try await controller.requireNewRules(for: "dropExcess", of: region, "only an append drops entries")
+        default: break
+        }
+        return try await controller.execute(command)
+    }
+
+    func health() async throws(HoldfastError) -> Health {
+        await Health(store, try await controller.machine(.local), now: now)
+    }
+
+    func acceptClock() throws(HoldfastError) {
+        throw HoldfastError(
+            code: .replicatedStore,
+            message: "A replica's time comes from its log, and cannot be set. Nothing was changed."
+        )
+    }
+
+    func updateFiles() async throws(HoldfastError) {
+        try await replica.wait(for: .linearizable)
+        _ = try await replica.stateMachine.sync()
+    }
+}

@@ -1,0 +1,158 @@
+#!/usr/bin/env python3
+"""Runs LeadWorker in three regions, changes the lead, and compares the databases.
+
+    rounds.py LEADWORKER --moves N      planned moves alone: every database must have the same writes in the same order
+    rounds.py LEADWORKER --seconds N    kills, pauses and moves at random: every database must have each write once
+
+It names each moment at which two regions accepted writes. Exit status 1 if a promise is broken."""
+
+import argparse
+import collections
+import pathlib
+import random
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Examples" / "Python"))
+from holdfast import Holdfast, HoldfastError
+
+REGIONS = ["us", "eu", "ap"]
+
+
+def now():
+    return int(time.clock_gettime(time.CLOCK_BOOTTIME) * 1000)
+
+
+class Deployment:
+    def __init__(self, worker, directory, rate):
+        self.worker, self.directory, self.rate = worker, directory, rate
+        self.processes, self.pauses, self.kills, self.moved = {}, [], [], set()
+        for name in ["controller", *REGIONS]:
+            self.start(name)
+
+    def start(self, name):
+        words = [self.worker, self.directory, name] + ([] if name == "controller" else [str(self.rate)])
+        with open(f"{self.directory}/{name}.log", "a") as log:
+            self.processes[name] = subprocess.Popen(words, stdout=log, stderr=log)
+
+    def ask(self, kind, **members):
+        """The answer; None if the request is refused, or the controller does not run."""
+        try:
+            with Holdfast(f"{self.directory}/store") as store:
+                return store.request(kind, **members)[0]
+        except (HoldfastError, OSError):
+            return None
+
+    def wait(self, is_so):
+        """Readmits regions until the health fulfils a condition, and returns it."""
+        end = time.monotonic() + 600
+        while time.monotonic() < end:
+            health = self.ask("health")
+            rows = [row for row in (health or {}).get("regions", []) if row["region"] in REGIONS]
+            for row in rows:
+                if row["role"] == "demotedPrimary":
+                    self.ask("readmit", region=row["region"], maximumPending=100_000)
+            if rows and is_so(health, rows):
+                return health
+            time.sleep(0.1)
+        sys.exit(f"The deployment does not recover: {health}")
+
+    def settle(self):
+        return self.wait(lambda _, rows: all(row["state"] == "healthy" for row in rows))
+
+    def move(self, chance):
+        primary = self.settle()["actingPrimary"]
+        answer = self.ask("switchover", region=chance.choice([name for name in REGIONS if name != primary]))
+        if answer:
+            self.moved.add(answer["epoch"])
+
+    def fault(self, chance):
+        health = self.settle()
+        name = chance.choice([health["actingPrimary"]] * 3 + ["controller", *REGIONS])
+        process, seconds, begin = self.processes[name], chance.uniform(0.1, 6), now()
+        if chance.random() < 0.5:
+            process.send_signal(signal.SIGSTOP)
+            time.sleep(seconds)
+            self.pauses.append((name, begin, now()))
+            process.send_signal(signal.SIGCONT)
+        else:
+            process.kill()
+            process.wait()
+            if name == health["actingPrimary"] and seconds > 4.5:
+                self.kills.append((health["epoch"], begin))
+            time.sleep(seconds)
+            self.start(name)
+
+    def end(self):
+        """Stops the writers, waits until the queues have stayed empty for a while, and returns the databases."""
+        pathlib.Path(self.directory, "end").touch()
+        for _ in range(15):
+            time.sleep(0.2)
+            self.wait(lambda _, rows: all(row["entries"] == 0 for row in rows))
+        return [pathlib.Path(self.directory, f"{name}.db").read_bytes().splitlines() for name in REGIONS]
+
+
+def judge(deployment, databases, is_planned):
+    """Prints what happened, and returns the broken promises."""
+    broken, everything = [], set().union(*databases)
+    for name, lines in zip(REGIONS, databases):
+        missing, doubled = len(everything) - len(set(lines)), len(lines) - len(set(lines))
+        if missing or doubled:
+            broken.append(f"{name} lacks {missing} writes, and has {doubled} twice")
+    if is_planned and any(lines != databases[0] for lines in databases):
+        broken.append("the databases have different orders")
+    epochs = collections.defaultdict(list)
+    for line in everything:
+        origin, _, epoch, begun, ended = line.decode().split()
+        epochs[int(epoch)].append((int(begun), int(ended), origin))
+    first = {epoch: min(writes)[0] for epoch, writes in epochs.items()}
+    waits = []
+    for epoch, writes in sorted(epochs.items()):
+        later = min((begun for other, begun in first.items() if other > epoch), default=None)
+        if epoch + 1 in deployment.moved and epoch + 1 in first:
+            waits.append(first[epoch + 1] - max(ended for _, ended, _ in writes))
+        for begun, ended, origin in {write for write in writes if later is not None and write[1] > later}:
+            pause = [p for p in deployment.pauses if p[0] == origin and p[1] <= ended <= p[2] + 500 and begun <= p[2] + 50]
+            cause = f"it was stopped inside the write for {pause[0][2] - pause[0][1]} ms" if pause else "NO KNOWN CAUSE"
+            print(f"{origin} committed in epoch {epoch}, {ended - later} ms after the next primary began: {cause}")
+            if not pause:
+                broken.append(f"two regions wrote in epoch {epoch}")
+    print(f"{len(everything)} writes, {len(deployment.moved)} planned moves, {len(epochs)} epochs, {len(deployment.pauses)} pauses")
+    if waits:
+        print(f"planned move: writers waited {statistics.median(waits):.0f} ms in the median, {max(waits)} at most")
+    gaps = [first[epoch + 1] - at for epoch, at in deployment.kills if epoch + 1 in first]
+    if gaps:
+        print(f"{len(gaps)} primaries killed: the next wrote after {statistics.median(gaps):.0f} ms in the median, {max(gaps)} at most")
+    return broken if everything else ["nothing was written"]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("worker")
+    for name, default in [("moves", 0), ("seconds", 0), ("rate", 1000), ("seed", 1)]:
+        parser.add_argument(f"--{name}", type=int, default=default)
+    options = parser.parse_args()
+    chance = random.Random(options.seed)
+    with tempfile.TemporaryDirectory() as directory:
+        deployment = Deployment(options.worker, directory, options.rate)
+        try:
+            end = time.monotonic() + options.seconds
+            while len(deployment.moved) < options.moves or time.monotonic() < end:
+                deployment.settle()
+                time.sleep(chance.uniform(0.5, 1))
+                (deployment.move if options.moves or chance.random() < 0.4 else deployment.fault)(chance)
+            is_planned = options.moves and deployment.settle()["epoch"] == len(deployment.moved) + 1
+            broken = judge(deployment, deployment.end(), is_planned)
+        finally:
+            for process in deployment.processes.values():
+                process.kill()
+                process.wait()
+    sys.exit("; ".join(broken) if broken else 0)
+
+
+main()
