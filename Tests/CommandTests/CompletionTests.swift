@@ -23,7 +23,7 @@ import Testing
 
     /// The store's files with their content and their times.
     private func files(_ path: String) throws -> [String: [String]] {
-        let names = try FileManager.default.contentsOfDirectory(atPath: path)
+        let names = try FileManager.default.contentsOfDirectory(atPath: path).filter { $0 != "control.sock" }
         return try Dictionary(
             uniqueKeysWithValues: names.map { name in
                 let attributes = try FileManager.default.attributesOfItem(atPath: "\(path)/\(name)")

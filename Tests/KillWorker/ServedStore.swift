@@ -94,7 +94,9 @@ enum ServedStore {
     private static func end(_ controller: RegionFailoverController, at point: String) async throws {
         unsafe setenv("HOLDFAST_FAULT", "\(point):1", 1)
         guard FaultPoint.arm() else { throw HoldfastError(code: .invalidConfiguration, message: "no point '\(point)'") }
-        for _ in 0..<1000 { try await controller.setReplaySettings(settings, for: "eu") }
+        // A client of the socket may have changed the settings.
+        let present = try await controller.replaySettings(for: "eu")
+        for _ in 0..<1000 { try await controller.setReplaySettings(present, for: "eu") }
         throw HoldfastError(code: .invalidConfiguration, message: "'\(point)' was not reached")
     }
 }

@@ -9,10 +9,14 @@ import Testing
         var leased = Replicas.configuration
         leased.leaseMilliseconds = 7
         let kinds: [Closing.Kind] = [
-            .failover(to: nil, force: false), .failover(to: "b", force: false), .failover(to: "b", force: true), .automaticFailover,
+            .failover(to: nil, force: false), .failover(to: "b", force: false), .failover(to: "b", force: true),
+            .automaticFailover,
         ]
         let steps: [FailoverCommand.ClosingStep] =
-            [.handover(to: "a", withinMilliseconds: 1, ifEpoch: 2), .advance(3, to: .confirmed), .finish(4), .withdraw(5)]
+            [
+                .handover(to: "a", withinMilliseconds: 1, ifEpoch: 2), .advance(3, to: .confirmed), .finish(4),
+                .withdraw(5),
+            ]
             + kinds.map { .failover(of: "a", $0, ifEpoch: 6) }
         let commands: [FailoverCommand] = [
             .configure(leased, limits: nil, force: true, ifEpoch: 1), .setLease(8), .setLease(nil), .dropExcess("a"),
