@@ -10,6 +10,7 @@ import argparse
 import collections
 import pathlib
 import random
+import shutil
 import signal
 import statistics
 import subprocess
@@ -83,17 +84,19 @@ class Deployment:
         else:
             process.kill()
             process.wait()
-            if name == health["actingPrimary"] and seconds > 4.5:
+            if name == health["actingPrimary"] and seconds > 4:
+                self.wait(lambda now, _: now["epoch"] > health["epoch"])
                 self.kills.append((health["epoch"], begin))
-            time.sleep(seconds)
+            else:
+                time.sleep(seconds)
             self.start(name)
 
     def end(self):
-        """Stops the writers, waits until the queues have stayed empty for a while, and returns the databases."""
+        """Waits until the writers have emptied their outboxes and the queues are empty, and returns the databases."""
         pathlib.Path(self.directory, "end").touch()
-        for _ in range(15):
-            time.sleep(0.2)
-            self.wait(lambda _, rows: all(row["entries"] == 0 for row in rows))
+        for name in REGIONS:
+            self.processes[name].wait(600)
+        self.wait(lambda _, rows: all(row["entries"] == 0 for row in rows))
         return [pathlib.Path(self.directory, f"{name}.db").read_bytes().splitlines() for name in REGIONS]
 
 
@@ -104,8 +107,10 @@ def judge(deployment, databases, is_planned):
         missing, doubled = len(everything) - len(set(lines)), len(lines) - len(set(lines))
         if missing or doubled:
             broken.append(f"{name} lacks {missing} writes, and has {doubled} twice")
-    if is_planned and any(lines != databases[0] for lines in databases):
-        broken.append("the databases have different orders")
+    is_ordered = all(lines == databases[0] for lines in databases)
+    print("The databases have " + ("the same order." if is_ordered else "different orders."))
+    if is_planned and not is_ordered:
+        broken.append("planned moves have changed the order")
     epochs = collections.defaultdict(list)
     for line in everything:
         origin, _, epoch, begun, ended = line.decode().split()
@@ -138,21 +143,24 @@ def main():
         parser.add_argument(f"--{name}", type=int, default=default)
     options = parser.parse_args()
     chance = random.Random(options.seed)
-    with tempfile.TemporaryDirectory() as directory:
-        deployment = Deployment(options.worker, directory, options.rate)
-        try:
-            end = time.monotonic() + options.seconds
-            while len(deployment.moved) < options.moves or time.monotonic() < end:
-                deployment.settle()
-                time.sleep(chance.uniform(0.5, 1))
-                (deployment.move if options.moves or chance.random() < 0.4 else deployment.fault)(chance)
-            is_planned = options.moves and deployment.settle()["epoch"] == len(deployment.moved) + 1
-            broken = judge(deployment, deployment.end(), is_planned)
-        finally:
-            for process in deployment.processes.values():
-                process.kill()
-                process.wait()
-    sys.exit("; ".join(broken) if broken else 0)
+    directory = tempfile.mkdtemp()
+    deployment = Deployment(options.worker, directory, options.rate)
+    try:
+        end = time.monotonic() + options.seconds
+        while len(deployment.moved) < options.moves or time.monotonic() < end:
+            deployment.settle()
+            time.sleep(chance.uniform(0.5, 1))
+            (deployment.move if options.moves or chance.random() < 0.4 else deployment.fault)(chance)
+        failovers = deployment.settle()["epoch"] - 1 - len(deployment.moved)
+        broken = judge(deployment, deployment.end(), is_planned=options.moves > 0)
+        print(f"{failovers} failovers")
+    finally:
+        for process in deployment.processes.values():
+            process.kill()
+            process.wait()
+    if broken:
+        sys.exit(f"{'; '.join(broken)}. The databases, the store and the logs are in {directory}.")
+    shutil.rmtree(directory)
 
 
 main()
