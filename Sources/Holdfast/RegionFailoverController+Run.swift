@@ -7,10 +7,10 @@ public import ServiceLifecycle
 extension RegionFailoverController {
     /// Runs the failure detector until the task is cancelled, then closes the controller.
     ///
-    /// It calls ``tick()`` four times within `suspectAfterMilliseconds`. Before each tick it records a heartbeat of the
-    /// local region, because this process runs there. If the configuration has no `detectorPauseAfterMilliseconds`, it
-    /// is set to `suspectAfterMilliseconds`. So after the machine was suspended, the silence of every region counts
-    /// from zero again.
+    /// It calls ``tick()`` four times within `suspectAfterMilliseconds`, and when the acting primary's silence reaches
+    /// that time. Before each tick it records a heartbeat of the local region, because this process runs there. If the
+    /// configuration has no `detectorPauseAfterMilliseconds`, it is set to `suspectAfterMilliseconds`. So after the
+    /// machine was suspended, the silence of every region counts from zero again.
     ///
     /// A failed tick, for example on a full disk, does not end this method. The error is logged, ``health()`` reports
     /// it, and the next tick tries again.
@@ -63,10 +63,8 @@ extension RegionFailoverController {
                 }
                 failed = error
             }
-            // Nobody writes during a closing, so end it soon.
-            let interval = max(1, min(configuration.suspectAfterMilliseconds / 4, closing == nil ? .max : 50))
             // The only possible error is a cancellation, which is checked next.
-            try? await Task.sleep(for: .milliseconds(interval))
+            try? await Task.sleep(for: .milliseconds(failover.committed.millisecondsUntilTick(now: self.now)))
             if Task.isCancelled { return nil }
         }
     }

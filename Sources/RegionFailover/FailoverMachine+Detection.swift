@@ -64,6 +64,15 @@ extension FailoverMachine {
         return tick(now: now)
     }
 
+    /// How long a failure detector may wait before its next tick.
+    package func millisecondsUntilTick(now: Timestamp) -> Int64 {
+        let limit = configuration.suspectAfterMilliseconds
+        // Nobody writes during a closing, or while the acting primary is dead. So end both soon.
+        let silence = max(0, now.milliseconds(since: regions[actingPrimaryIndex].lastSeen))
+        let due = leases.closing != nil ? 50 : silence < limit ? limit - silence : .max
+        return max(1, min(limit / 4, due))
+    }
+
     private var detectorHasSlept: Bool {
         guard let limit = configuration.detectorPauseAfterMilliseconds, let lastTick else { return false }
         return time.milliseconds(since: lastTick) >= limit

@@ -13,6 +13,16 @@ import Testing
         #expect(machine.tick(now: at(2000)) == [])
     }
 
+    @Test("a detector ticks at the very moment at which the acting primary becomes suspect") func due() throws {
+        var configuration = FailoverConfiguration(local: "us", regions: ["us", "eu"], suspectAfterMilliseconds: 1000)
+        configuration.leaseMilliseconds = 1000
+        var machine = try FailoverMachine(configuration: configuration, now: at(0))
+        let waits = [0, 750, 900, 999, 1000].map { machine.millisecondsUntilTick(now: at($0)) }
+        #expect(waits == [250, 250, 100, 1, 250])
+        _ = try machine.closeForFailover(of: "us", .failover(to: nil, force: false), now: at(0))
+        #expect(machine.millisecondsUntilTick(now: at(0)) == 50)
+    }
+
     @Test("two heartbeats make a suspect region healthy") func heartbeats() throws {
         var machine = try FailoverMachine.three().with("eu", .secondary, .suspect)
         #expect(try machine.heartbeat("eu", now: at(1)) == [event(.recovering, "eu", at: 1)])
