@@ -53,6 +53,13 @@ private enum Kept {
         #expect(try fixture.fingerprint() == kept)
     }
 
+    @Test("an old store keeps its lease time, and the closing that was under way") func leases() async throws {
+        try Fixture(name: "leases").copy(to: path)
+        let controller = try await RegionFailoverController.open(at: path)
+        #expect(controller.configuration.leaseMilliseconds == 2000 && controller.closing?.kind == .handover(to: "eu"))
+        await controller.close()
+    }
+
     @Test("a controller refuses to open a replica's store, says why, and does not change it")
     func replica() async throws {
         try Fixture(name: "replicated").copy(to: path)

@@ -70,6 +70,7 @@ struct FixtureMaker {
         try await makeLeft()
         try await makeFailover()
         try await makeHistory()
+        try await makeLeases()
         try await makeUnclean()
         for name in ["journal", "journal-marked"] { try await makeJournal(name) }
         try await makeRefused()
@@ -292,6 +293,17 @@ struct FixtureMaker {
         _ = try await controller.demoteAndPromote("eu", ifEpoch: 2)
         await controller.close()
         try keep("failover", directory.appending("failover"))
+    }
+
+    /// Makes a store with leases, whose process has ended during a handover.
+    private func makeLeases() async throws {
+        var configuration = FailoverConfiguration(local: "us", regions: Self.regions)
+        configuration.leaseMilliseconds = 2000
+        let controller = try await create("leases", configuration)
+        try await controller.append(writes(1...3), to: "eu")
+        _ = try await controller.execute(.closing(.handover(to: "eu", withinMilliseconds: 5000, ifEpoch: 1)))
+        await controller.close()
+        try keep("leases", directory.appending("leases"))
     }
 
     /// Writes a row for every kind of event.
