@@ -1,4 +1,5 @@
 internal import Foundation
+internal import Holdfast
 private import Platform
 
 #if canImport(FoundationNetworking)
@@ -29,6 +30,7 @@ enum HTTPOutcome: Sendable {
 final class HTTPClient: NSObject, URLSessionDataDelegate, Sendable {
     /// A request under way.
     private struct Exchange: Sendable {
+        let textBytesMax: Int
         var response: HTTPURLResponse?
         var received = 0
         var beginning: [UInt8] = []
@@ -41,10 +43,9 @@ final class HTTPClient: NSObject, URLSessionDataDelegate, Sendable {
         var outcome: HTTPOutcome?
     }
 
-    private static let answerBytesMax = 64 << 10
+    static let answerBytesMax = 64 << 10
     private static let answerSecondsMax = 5
     private static let connectSecondsMax = 10
-    private static let textBytesMax = 500
 
     /// One session for all requests, so that connections are reused; it stores no cookies, answers or passwords.
     private static let session: URLSession = {
@@ -65,9 +66,9 @@ final class HTTPClient: NSObject, URLSessionDataDelegate, Sendable {
     private let exchanges = Lock<[Int: Exchange]>([:])
 
     /// Sends a request, and returns the answer; a cancellation of the task ends the request at once.
-    static func send(_ request: URLRequest) async -> HTTPOutcome {
+    static func send(_ request: URLRequest, textBytesMax: Int = 500) async -> HTTPOutcome {
         let task = session.dataTask(with: request)
-        client.exchanges.withLock { $0[task.taskIdentifier] = Exchange() }
+        client.exchanges.withLock { $0[task.taskIdentifier] = Exchange(textBytesMax: textBytesMax) }
         let outcome = await withTaskCancellationHandler {
             await withCheckedContinuation { waiting in
                 let early = client.change(task) { exchange -> HTTPOutcome? in
@@ -149,7 +150,7 @@ final class HTTPClient: NSObject, URLSessionDataDelegate, Sendable {
     func urlSession(_ session: URLSession, dataTask: URLSessionDataTask, didReceive data: Data) {
         let isTooLong = change(dataTask) { exchange in
             exchange.received += data.count
-            exchange.beginning += data.prefix(Self.textBytesMax - exchange.beginning.count)
+            exchange.beginning += data.prefix(exchange.textBytesMax - exchange.beginning.count)
             return exchange.received > Self.answerBytesMax && !exchange.isCutOff
         }
         if isTooLong == true { cutOff(dataTask) }
@@ -204,5 +205,21 @@ final class HTTPClient: NSObject, URLSessionDataDelegate, Sendable {
             if let date = formatter.date(from: text) { return date }
         }
         return nil
+    }
+}
+
+extension URLRequest {
+    /// Creates a request with the user's headers, which can replace the `type` of the body.
+    init(_ method: String, _ url: URL, type: String, _ headers: [String: String]) throws(ReplayMisdirected) {
+        if let fault = url.postFault { throw ReplayMisdirected("\(url.shown) cannot be posted to: \(fault).") }
+        self.init(url: url)
+        httpMethod = method
+        setValue(type, forHTTPHeaderField: "Content-Type")
+        for (name, value) in headers {
+            guard HTTPHeader.isValid(name, value) else {
+                throw ReplayMisdirected("A header for \(url.shown) has characters that no header may have.")
+            }
+            setValue(value, forHTTPHeaderField: name)
+        }
     }
 }

@@ -132,18 +132,9 @@ public struct HTTPSink: ReplayTarget {
     }
 
     private func request(_ method: String) throws -> URLRequest {
-        if let fault = url.postFault { throw ReplayMisdirected("\(url.shown) cannot be posted to: \(fault).") }
-        var request = URLRequest(url: url)
-        request.httpMethod = method
+        var request = try URLRequest(method, url, type: "application/jsonl", headers.filter { !sets($0.key) })
         // No timeout here, because the service cancels a send that takes too long.
         request.timeoutInterval = 7 * 86_400
-        request.setValue("application/jsonl", forHTTPHeaderField: "Content-Type")
-        for (name, value) in headers where !sets(name) {
-            guard HTTPHeader.isValid(name, value) else {
-                throw ReplayMisdirected("A header for \(url.shown) has characters that no header may have.")
-            }
-            request.setValue(value, forHTTPHeaderField: name)
-        }
         if let epoch = epoch() { request.setValue("\(epoch)", forHTTPHeaderField: "Holdfast-Epoch") }
         if let member { request.setValue(member, forHTTPHeaderField: "Holdfast-Member") }
         return request

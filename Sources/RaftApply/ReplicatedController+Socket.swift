@@ -19,4 +19,9 @@ extension ReplicatedController {
         while (try? await Task.sleep(for: .seconds(3600))) != nil {}
         await server.close()
     }
+
+    /// Answers a message that the `ControllerLink` of a `RegionService` has sent; an error is an answer too.
+    public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
+        await ReplicatedQueues(self).answer(linked: Array(message))
+    }
 }

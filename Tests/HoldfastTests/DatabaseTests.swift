@@ -1,69 +1,9 @@
 import Foundation
 import Holdfast
 import HoldfastTesting
-import Platform
 import Synchronization
 import TestSupport
 import Testing
-
-/// A connection to a SQLite database, in a process of its own that can be killed.
-private final class Connection: Sendable {
-    struct Failure: Error { var message: String }
-
-    private static let program = """
-        import json, sqlite3, sys
-        database = sqlite3.connect(sys.argv[1], isolation_level=None)
-        for line in sys.stdin:
-            try:
-                answer = {"rows": [row[0] for row in database.execute(json.loads(line)[0])]}
-            except sqlite3.Error as error:
-                answer = {"error": str(error)}
-            print(json.dumps(answer), flush=True)
-        """
-
-    private struct Answer: Decodable {
-        var rows: [String]?
-        var error: String?
-    }
-
-    private let process: ChildProcess
-    private let input = Pipe()
-    private let output = Pipe()
-
-    init(_ path: String) throws {
-        // Foundation's Process would inherit the descriptors of other tests, and they would wait for its end.
-        process = try ChildProcess(
-            "/usr/bin/env",
-            ["python3", "-c", Self.program, path],
-            environment: ProcessInfo.processInfo.environment,
-            standardInput: File(adopting: dup(input.fileHandleForReading.fileDescriptor), path: "input"),
-            standardOutput: File(adopting: dup(output.fileHandleForWriting.fileDescriptor), path: "output")
-        )
-    }
-
-    deinit { kill() }
-
-    /// Runs a statement, and returns the first column of its rows.
-    @discardableResult
-    func run(_ statement: String) throws -> [String] {
-        try input.fileHandleForWriting.write(contentsOf: JSONEncoder().encode([statement]) + Data("\n".utf8))
-        var line = Data()
-        while line.last != UInt8(ascii: "\n") {
-            let piece = output.fileHandleForReading.availableData
-            guard !piece.isEmpty else { throw Failure(message: "the process has ended") }
-            line += piece
-        }
-        let answer = try JSONDecoder().decode(Answer.self, from: line)
-        if let error = answer.error { throw Failure(message: error) }
-        return answer.rows ?? []
-    }
-
-    /// Ends the process with SIGKILL; an open transaction is lost.
-    func kill() {
-        process.kill()
-        _ = try? process.wait()
-    }
-}
 
 @Suite("Tables in the user's database") struct DatabaseTests {
     private struct Crash: Error {}
@@ -78,7 +18,7 @@ private final class Connection: Sendable {
         var random = SplitMix64(seed: seed)
         let directory = try TemporaryDirectory()
         let path = directory.appending("database")
-        var connection = try Connection(path)
+        var connection = try DatabaseConnection(path)
         for _ in 1...2 { for statement in AppliedTable.schema { try connection.run(statement) } }
         // No key, so that a write that is applied twice has two rows.
         try connection.run("CREATE TABLE effects (write TEXT)")
@@ -114,7 +54,7 @@ private final class Connection: Sendable {
             } catch is Crash {
                 if isKilled {
                     connection.kill()
-                    connection = try Connection(path)
+                    connection = try DatabaseConnection(path)
                 } else {
                     try connection.run("ROLLBACK")
                 }
@@ -128,7 +68,7 @@ private final class Connection: Sendable {
 
     @Test("a database refuses a sender with an older epoch, and changes nothing") func epochs() throws {
         let directory = try TemporaryDirectory()
-        let connection = try Connection(directory.appending("database"))
+        let connection = try DatabaseConnection(directory.appending("database"))
         for statement in AppliedTable.schema { try connection.run(statement) }
         func apply(_ sequence: UInt64, _ epoch: UInt64?) throws -> Int {
             let write = OutstandingWrite(origin: "us", incarnation: 1, sequence: sequence, key: "k", value: "v")
@@ -150,7 +90,7 @@ private final class Connection: Sendable {
     func outbox(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)
         let directory = try TemporaryDirectory()
-        let connection = try Connection(directory.appending("database"))
+        let connection = try DatabaseConnection(directory.appending("database"))
         let controller = try await RegionFailoverController.create(
             at: directory.appending("store"),
             configuration: FailoverConfiguration(local: "us", regions: ["us", "eu", "ap"])
@@ -207,7 +147,7 @@ private final class Connection: Sendable {
     @Test("a relay passes on large writes in parts, and a write above the limit is refused before it is saved")
     func large() async throws {
         let directory = try TemporaryDirectory()
-        let connection = try Connection(directory.appending("database"))
+        let connection = try DatabaseConnection(directory.appending("database"))
         for statement in OutboxTable.schema { try connection.run(statement) }
         let sizes = [5 << 20, 1, 1]
         for size in sizes {

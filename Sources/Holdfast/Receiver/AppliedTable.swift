@@ -16,17 +16,18 @@ internal import ReplayStore
 /// }
 /// ```
 ///
-/// The statements are complete: they have no parameters, and contain only numbers and names of regions. Calls for the
-/// same database wait for each other from their first statement on.
+/// The statements are complete: they have no parameters, and contain only numbers, names of regions and base64. Calls for
+/// the same database wait for each other from their first statement on.
 public enum AppliedTable {
-    /// The statements that create the table if it does not exist; SQLite from 3.24 on and PostgreSQL take them.
+    /// The statements that create the tables if they do not exist; SQLite from 3.24 on and PostgreSQL take them.
     public static let schema = [
         """
         CREATE TABLE IF NOT EXISTS holdfast_applied (
             origin TEXT NOT NULL, kind SMALLINT NOT NULL, incarnation BIGINT NOT NULL, first BIGINT NOT NULL,
             last BIGINT NOT NULL, PRIMARY KEY (origin, kind, incarnation, first)
         )
-        """
+        """,
+        RequestTable.schema,
     ]
 
     /// Passes the new writes to `effect`, and marks them as applied.
@@ -40,7 +41,7 @@ public enum AppliedTable {
     ///     check.
     ///   - query: Runs a statement in the transaction, and returns the first column of its rows, which is text.
     ///   - effect: Changes your data in the same transaction. It gets the writes that were not applied before, in order;
-    ///     none if all were.
+    ///     none if all were. It does not get a write whose `request` has had its effect here.
     /// - Returns: The result of `effect`.
     /// - Throws: The errors of the closures. ``HoldfastError`` with `staleEpoch` if a sender with a higher epoch has
     ///   written, and as ``AppliedSet/insert(_:)-([WriteIdentity])`` does.
@@ -53,7 +54,8 @@ public enum AppliedTable {
     ) throws -> Value {
         _ = try query(lock)
         let step = try Step(writes, epoch, rows: query(select(writes)))
-        let value = try effect(step.new)
+        let claimed = try RequestTable.claims(step.new.map(\.clock)).flatMap(query)
+        let value = try effect(RequestTable.unrepeated(step.new, claimed: claimed))
         for statement in step.statements { _ = try query(statement) }
         return value
     }
@@ -68,7 +70,9 @@ public enum AppliedTable {
     ) async throws -> Value {
         _ = try await query(lock)
         let step = try Step(writes, epoch, rows: await query(select(writes)))
-        let value = try await effect(step.new)
+        var claimed: [String] = []
+        for claim in RequestTable.claims(step.new.map(\.clock)) { claimed += try await query(claim) }
+        let value = try await effect(RequestTable.unrepeated(step.new, claimed: claimed))
         for statement in step.statements { _ = try await query(statement) }
         return value
     }

@@ -36,9 +36,57 @@ public enum OutboxTable {
             PRIMARY KEY (incarnation, sequence)
         )
         """,
+        RequestTable.schema,
     ]
 
     // MARK: Saving
+
+    /// Makes the change of a client's request and saves its write, unless the request has had its effect before.
+    ///
+    /// A client can repeat its request here or in another region. Each database then has one effect, since
+    /// ``AppliedTable`` knows the ID too. Call this in a transaction of your own, and roll back if it throws. SQLite needs
+    /// version 3.35 for it.
+    ///
+    /// - Parameters:
+    ///   - request: The ID that the client has chosen: 1 to 255 bytes. It must differ from those of all other clients.
+    ///   - key: The key of the write.
+    ///   - value: The value, from which the other regions make the same change.
+    ///   - query: Runs a statement in the transaction, and returns the first column of its rows, which is text.
+    ///   - effect: Changes your data in the same transaction.
+    /// - Returns: Whether the request is new. If not, `effect` has not run, and nothing has changed.
+    /// - Throws: The errors of the closures; ``HoldfastError`` with `tooLarge`, or `invalidConfiguration` for the ID.
+    @discardableResult
+    public static func save(
+        request: String,
+        key: String,
+        value: some Sequence<UInt8>,
+        query: (_ statement: String) throws -> [String],
+        effect: () throws -> Void
+    ) throws -> Bool {
+        let clock = try RequestTable.clock(of: request)
+        let statements = try insertion(Array(key.utf8), Array(value), .put, clock: clock)
+        for claim in RequestTable.claims([clock]) where try query(claim).isEmpty { return false }
+        try effect()
+        for statement in statements { _ = try query(statement) }
+        return true
+    }
+
+    /// Does the same with a driver whose calls are asynchronous.
+    @discardableResult
+    public static func save(
+        request: String,
+        key: String,
+        value: some Sequence<UInt8>,
+        query: (_ statement: String) async throws -> [String],
+        effect: () async throws -> Void
+    ) async throws -> Bool {
+        let clock = try RequestTable.clock(of: request)
+        let statements = try insertion(Array(key.utf8), Array(value), .put, clock: clock)
+        for claim in RequestTable.claims([clock]) where try await query(claim).isEmpty { return false }
+        try await effect()
+        for statement in statements { _ = try await query(statement) }
+        return true
+    }
 
     /// Makes the statements that save a write.
     ///
@@ -55,6 +103,12 @@ public enum OutboxTable {
         value: [UInt8],
         kind: OutstandingWrite.Kind = .put
     ) throws(HoldfastError) -> [String] {
+        try insertion(key, value, kind, clock: [])
+    }
+
+    private static func insertion(_ key: [UInt8], _ value: [UInt8], _ kind: OutstandingWrite.Kind, clock: [UInt8])
+        throws(HoldfastError) -> [String]
+    {
         for (what, bytes, max) in [
             ("key", key, OutstandingWrite.keySizeMax), ("value", value, OutstandingWrite.valueSizeMax),
         ] where bytes.count > max {
@@ -64,6 +118,8 @@ public enum OutboxTable {
             )
         }
         let now = System.wallMilliseconds
+        // A clock follows the value in its column, so that existing tables need no migration.
+        let rest = clock.isEmpty ? "" : " " + base64Text(clock)
         return [
             // A new counter gets a higher incarnation than any earlier one, so its numbers name new writes.
             """
@@ -73,7 +129,7 @@ public enum OutboxTable {
             """
             INSERT INTO holdfast_outbox (incarnation, sequence, kind, made_ms, bytes, key_base64, value_base64)
             SELECT incarnation, last, \(kind.rawValue), \(now), \(key.count + value.count), '\(base64Text(key))', \
-            '\(base64Text(value))' FROM holdfast_outbox_counter WHERE id = 1
+            '\(base64Text(value))\(rest)' FROM holdfast_outbox_counter WHERE id = 1
             """,
         ]
     }
@@ -96,8 +152,9 @@ public enum OutboxTable {
 
     /// Appends the first saved writes, and then deletes them from the database.
     ///
-    /// Call it in a loop, and wait for a moment when it returns nil. If the process crashes before the deletion, the
-    /// writes are appended again, and the queues know their identities: they are queued once.
+    /// ``RegionService`` does this for you. Otherwise call it in a loop, and wait for a moment when it returns nil. If the
+    /// process crashes before the deletion, the writes are appended again, and the queues know their identities: they are
+    /// queued once.
     ///
     /// - Parameters:
     ///   - origin: The region of the database.
@@ -148,9 +205,11 @@ public enum OutboxTable {
 
     private static func write(_ row: String, _ origin: RegionID) throws(HoldfastError) -> OutstandingWrite {
         let fields = row.split(separator: " ", omittingEmptySubsequences: false)
-        guard fields.count == 6, let incarnation = UInt64(fields[0]), let sequence = UInt64(fields[1]),
+        guard fields.count == 6 || fields.count == 7, let incarnation = UInt64(fields[0]),
+            let sequence = UInt64(fields[1]),
             let kind = UInt8(fields[2]).flatMap({ OutstandingWrite.Kind(rawValue: $0) }), let made = Int64(fields[3]),
-            let key = base64Bytes(Array(fields[4].utf8).span), let value = base64Bytes(Array(fields[5].utf8).span)
+            let key = base64Bytes(Array(fields[4].utf8).span), let value = base64Bytes(Array(fields[5].utf8).span),
+            let clock = base64Bytes(Array(fields.dropFirst(6).joined().utf8).span)
         else { throw .outboxTable(row) }
         return OutstandingWrite(
             origin: origin,
@@ -159,7 +218,8 @@ public enum OutboxTable {
             key: key,
             value: value,
             kind: kind,
-            timestamp: Timestamp(milliseconds: made)
+            timestamp: Timestamp(milliseconds: made),
+            clock: clock
         )
     }
 }

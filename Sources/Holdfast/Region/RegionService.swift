@@ -1,0 +1,191 @@
+public import Logging
+private import Platform
+public import RegionFailover
+internal import ReplayStore
+
+#if ServiceLifecycleSupport
+public import ServiceLifecycle
+#endif  // ServiceLifecycleSupport
+
+/// Runs all that Holdfast does in one region of your service.
+///
+/// In each region it keeps the lease, and moves the writes of your ``OutboxTable`` to the queues. In the region with the
+/// store it also runs the controller with its socket, sends the queues, and readmits regions that are back. See
+/// <doc:ThreeRegions>.
+public final class RegionService: Sendable {
+    /// Runs a statement in your database as a transaction of its own, and returns the first column of its rows as text.
+    ///
+    /// Several tasks can call it at once, and while your own transactions are open: use a pool of connections, or a queue.
+    public typealias Query = @Sendable (_ statement: String) async throws -> [String]
+
+    /// How long the relay and then the replay may go on at the end; Docker kills a process ten seconds after SIGTERM.
+    private static let (relayMilliseconds, replayMilliseconds): (Int64, Int64) = (2000, 5000)
+
+    /// The region of this process.
+    public let region: RegionID
+    private let keeper: LeadKeeper
+    private let relay: OutboxRelay?
+    /// The parts that only the region with the store has.
+    private let home: (controller: RegionFailoverController, replay: ReplayService, readmits: Bool)?
+    private let ending = QueueSignal()
+
+    /// Creates the service of the region that has the store: `local` in its configuration.
+    ///
+    /// - Parameters:
+    ///   - controller: The controller; ``run()`` closes it.
+    ///   - sinks: The target of each region that gets writes. Include this region if other regions write too.
+    ///   - outbox: Reaches the database with the outbox; nil in a place without data.
+    ///   - readmits: Whether a demoted region becomes a secondary again once it answers and has caught up.
+    public init(
+        _ controller: RegionFailoverController,
+        sinks: [RegionID: any ReplayTarget],
+        outbox: Query?,
+        readmits: Bool = true
+    ) {
+        let (region, logger) = (controller.configuration.local, controller.store.options.logger)
+        let others = sinks.keys.filter { $0 != region }.sorted()
+        let relay = outbox.map { query in
+            OutboxRelay(region, query, logger) { try await controller.append($0, to: others) }
+        }
+        (self.region, self.relay) = (region, relay)
+        keeper = LeadKeeper(region: region, logger: logger) {
+            try await controller.lease($0)
+        } isDrained: {
+            try await relay?.isEmpty() ?? true
+        }
+        let replay = ReplayService(controller, sinks: sinks, graceMilliseconds: Self.replayMilliseconds)
+        home = (controller, replay, readmits)
+    }
+
+    /// Creates the service of a region whose controller is in another process.
+    ///
+    /// - Parameters:
+    ///   - region: The region of this process.
+    ///   - regions: The regions that get its writes; its own name is ignored.
+    ///   - controller: The way to the controller, such as an `HTTPLink`.
+    ///   - outbox: Reaches the database with the outbox.
+    ///   - logger: Gets a line when the controller or the database fails.
+    public init(
+        _ region: RegionID,
+        regions: [RegionID],
+        controller: some ControllerLink,
+        outbox: @escaping Query,
+        logger: Logger = Logger(label: "holdfast")
+    ) {
+        let others = regions.filter { $0 != region }
+        let relay = OutboxRelay(region, outbox, logger) { try await controller.append($0, to: others) }
+        (self.region, self.relay, home) = (region, relay, nil)
+        keeper = LeadKeeper(region: region, logger: logger) {
+            try await controller.lease($0)
+        } isDrained: {
+            try await relay.isEmpty()
+        }
+    }
+
+    /// The lead by the controller's last answer; nil before the first one.
+    ///
+    /// Use it to redirect clients, not to allow a write.
+    public var lead: Lead? { keeper.lead }
+
+    /// Why saved writes do not reach the queues now; nil while they do.
+    ///
+    /// They stay in the outbox, and the relay tries again.
+    public var outboxFailure: (any Error)? { relay?.failure.withLock { $0 } }
+
+    /// Runs `body` if this region leads, and then sends what it has saved in the outbox.
+    ///
+    /// - Parameters:
+    ///   - waitMilliseconds: How long to wait out a start or a change of the lead.
+    ///   - body: Commits your change together with a row in the outbox. It gets the epoch, and must commit within half a
+    ///     lease.
+    /// - Returns: The result of `body`.
+    /// - Throws: ``HoldfastError`` with `notLeader` if `body` has not run; ``HoldfastError/region`` is the acting primary,
+    ///   as far as it is known. Otherwise the error of `body`.
+    @discardableResult
+    public func write<Value>(waitMilliseconds: Int64 = 5000, _ body: (_ epoch: UInt64) async throws -> Value)
+        async throws -> Value
+    {
+        guard !ending.isEnded else {
+            throw HoldfastError(code: .notLeader, message: "Region '\(region)' wrote nothing: its service is ending.")
+        }
+        defer { relay?.wake() }
+        return try await keeper.write(waitMilliseconds: waitMilliseconds, body)
+    }
+
+    /// Answers a message that the ``ControllerLink`` of another region has sent; an error is an answer too.
+    ///
+    /// A message asks for a lease or appends writes, and has up to 32 MiB. Let only your own regions send one.
+    public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
+        guard let home else {
+            let text = "Region '\(region)' has no controller. Nothing was changed. Link to the region with the store."
+            return ControlMessage(HoldfastError(code: .notFound, message: text)).linked
+        }
+        return await OwnQueues(home.controller).answer(linked: Array(message))
+    }
+
+    /// Runs until the task is cancelled or its service group shuts down, and then ends within eight seconds.
+    ///
+    /// At the end it refuses new writes, empties the outbox, finishes the sends that are under way, and closes the store.
+    /// Writes that are left stay in the outbox or in the queues. Call this only once.
+    ///
+    /// - Throws: ``HoldfastError``, with `unknownRegion` or `replayerActive`, or when the store cannot be used any more.
+    public func run() async throws {
+        // The parts are detached, since a cancellation or a shutdown must not end them all at once.
+        let parts = Task.detached { await self.runParts() }
+        let failure = await withTaskCancellationHandler {
+            #if ServiceLifecycleSupport
+            await withGracefulShutdownHandler {
+                await parts.value
+            } onGracefulShutdown: {
+                self.ending.end()
+            }
+            #else
+            await parts.value
+            #endif  // ServiceLifecycleSupport
+        } onCancel: {
+            ending.end()
+        }
+        if let failure { throw failure }
+    }
+
+    private func runParts() async -> (any Error)? {
+        let failure = Lock<(any Error)?>(nil)
+        func start(_ part: @escaping @Sendable () async throws -> Void) -> Task<Void, Never> {
+            Task {
+                do { try await part() } catch { failure.withLock { $0 = $0 ?? error } }
+                ending.end()
+            }
+        }
+        let (renewing, relaying) = (start(keeper.run), relay.map { start($0.run) })
+        let ticking = home.map { start($0.controller.run) }
+        let sending = home.map { start($0.replay.run) }
+        while !ending.isEnded {
+            if let home, home.readmits { await home.controller.readmitReturned() }
+            await ending.wait(for: nil, after: 0, atMost: 500)
+        }
+        renewing.cancel()
+        // Nobody waits for these two tasks, because a database that hangs must not hold up the end.
+        await relay?.finish(within: Self.relayMilliseconds)
+        relaying?.cancel()
+        home?.replay.shutDown()
+        await sending?.value
+        ticking?.cancel()
+        await ticking?.value
+        return failure.withLock { $0 }
+    }
+}
+
+extension RegionFailoverController {
+    /// Readmits the demoted regions that answer, and are less than a second behind.
+    fileprivate func readmitReturned() async {
+        guard failover.committed.statuses.contains(where: { $0.role.awaitsReadmission($0.state) }) else { return }
+        for row in await health().regions where row.role.awaitsReadmission(row.state) && row.oldestMilliseconds < 1000 {
+            // A refusal, such as for missing writes, stays visible in the health and the metrics.
+            _ = try? await readmit(row.region, maximumPending: FailoverMachine.advisedMaximumPending(row.entries))
+        }
+    }
+}
+
+#if ServiceLifecycleSupport
+extension RegionService: Service {}
+#endif  // ServiceLifecycleSupport

@@ -1,0 +1,61 @@
+private import Bytes
+private import Platform
+public import ReplayFormat
+internal import ReplayStore
+
+/// The IDs of the clients' requests that have had their effect in a database, whichever region took them.
+enum RequestTable {
+    static let schema =
+        "CREATE TABLE IF NOT EXISTS holdfast_requests (id_base64 TEXT PRIMARY KEY, seen_ms BIGINT NOT NULL)"
+
+    /// The beginning of a write's clock that holds the ID of a request.
+    fileprivate static let mark = Array("holdfast-request:".utf8)
+    private static let bytesMax = 255
+    /// The most rows in a statement, so that its text stays short.
+    private static let rowsMax = 500
+
+    /// The clock of the write for a request.
+    static func clock(of request: String) throws(HoldfastError) -> [UInt8] {
+        guard (1...bytesMax).contains(request.utf8.count) else {
+            var error = HoldfastError(
+                code: .invalidConfiguration,
+                message:
+                    "The ID of a request has 1 to \(bytesMax) bytes; this one has \(request.utf8.count). Nothing was saved."
+            )
+            error.field = "request"
+            throw error
+        }
+        return mark + request.utf8
+    }
+
+    /// The statements that store the IDs in these clocks, and return those that are new; none for other clocks.
+    static func claims(_ clocks: [[UInt8]]) -> [String] {
+        let now = System.wallMilliseconds
+        // Two transactions cannot wait for each other if both take the IDs in the same order.
+        let rows = Set(clocks.compactMap(id)).sorted().map { "('\($0)', \(now))" }
+        return stride(from: 0, to: rows.count, by: rowsMax).map { start in
+            """
+            INSERT INTO holdfast_requests (id_base64, seen_ms) VALUES \(rows[start...].prefix(rowsMax).joined(separator: ", "))
+            ON CONFLICT (id_base64) DO NOTHING RETURNING id_base64
+            """
+        }
+    }
+
+    /// The writes without a request, and the first one of each request that ``claims(_:)`` has returned.
+    static func unrepeated(_ writes: [OutstandingWrite], claimed: [String]) -> [OutstandingWrite] {
+        var claimed = Set(claimed)
+        return writes.filter { write in id(write.clock).map { claimed.remove($0) != nil } ?? true }
+    }
+
+    private static func id(_ clock: [UInt8]) -> String? {
+        clock.starts(with: mark) ? base64Text(Array(clock[mark.count...])) : nil
+    }
+}
+
+extension OutstandingWrite {
+    /// The ID of the client's request, if `OutboxTable.save` has made this write; it travels in ``clock``.
+    public var request: String? {
+        guard clock.starts(with: RequestTable.mark) else { return nil }
+        return String(decoding: clock[RequestTable.mark.count...], as: UTF8.self)
+    }
+}

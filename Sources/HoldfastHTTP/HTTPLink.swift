@@ -1,0 +1,53 @@
+public import Foundation
+public import Holdfast
+private import Platform
+
+#if canImport(FoundationNetworking)
+private import FoundationNetworking
+#endif
+
+/// Reaches the controller of a `RegionService` over HTTP: each message is a `POST`.
+///
+/// Your route in the region with the store gives the body to `RegionService.answer`, and returns the result with status
+/// 200. `holdfast-node` has that route as `/link`. The proxies are those of the environment, as for ``HTTPSink``.
+public final class HTTPLink: ControllerLink {
+    private static let silenceSecondsMax: TimeInterval = 10
+
+    private let urls: [URL]
+    private let headers: [String: String]
+    /// The index of the address for the next message.
+    private let current = Lock(0)
+
+    /// Creates a link.
+    ///
+    /// - Parameters:
+    ///   - urls: The address of the route, or those of all replicas. After a failure, the next message takes the next one.
+    ///   - headers: More headers, such as `Authorization`; they are never logged.
+    public init(urls: [URL], headers: [String: String] = [:]) { (self.urls, self.headers) = (urls, headers) }
+
+    /// Posts a message, and returns the body of the answer.
+    ///
+    /// - Throws: `RegionUnavailable` without an answer with status 200; `ReplayMisdirected` for an invalid address.
+    public func send(_ message: [UInt8]) async throws -> [UInt8] {
+        guard !urls.isEmpty else { throw ReplayMisdirected("The link has no address. Give it that of the controller.") }
+        let index = current.withLock { $0 }
+        do {
+            return try await post(message, to: urls[index])
+        } catch {
+            current.withLock { if $0 == index { $0 = (index + 1) % urls.count } }
+            throw error
+        }
+    }
+
+    private func post(_ message: [UInt8], to url: URL) async throws -> [UInt8] {
+        var request = try URLRequest("POST", url, type: "text/plain", headers)
+        (request.httpBody, request.timeoutInterval) = (Data(message), Self.silenceSecondsMax)
+        switch await HTTPClient.send(request, textBytesMax: HTTPClient.answerBytesMax) {
+        case .answered(let answer) where answer.status == 200 && !answer.isBroken: return Array(answer.text.utf8)
+        case .answered(let answer):
+            throw RegionUnavailable("\(url.shown) answered \(answer.status): \(answer.text.prefix(500))")
+        case .failed(let reason, let isSent):
+            throw RegionUnavailable("\(url.shown) gave no answer: \(reason)", isUnreachable: !isSent)
+        }
+    }
+}

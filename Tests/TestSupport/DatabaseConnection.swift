@@ -1,0 +1,76 @@
+import Foundation
+import Glibc
+import Platform
+
+/// A connection to SQLite or PostgreSQL, in a process of its own that can be killed.
+package final class DatabaseConnection: Sendable {
+    /// The error of a statement.
+    package struct Failure: Error { var message: String }
+
+    private static let program = """
+        import json, sqlite3, sys
+        if sys.argv[1].startswith("host="):
+            import psycopg
+            database = psycopg.connect(sys.argv[1], autocommit=True)
+        else:
+            database = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=600)
+        for line in sys.stdin:
+            try:
+                cursor = database.execute(json.loads(line)[0])
+                answer = {"rows": [row[0] for row in cursor] if cursor.description else []}
+            except Exception as error:
+                answer = {"error": str(error)}
+            print(json.dumps(answer), flush=True)
+        """
+
+    private struct Answer: Decodable {
+        var rows: [String]?
+        var error: String?
+    }
+
+    private let process: ChildProcess
+    private let input = Pipe()
+    private let output = Pipe()
+    private let turn = Lock(())
+
+    /// `place`: The path of a file of SQLite, or the settings of a connection to PostgreSQL, which begin with `host=`.
+    package init(_ place: String) throws {
+        let environment = ProcessInfo.processInfo.environment
+        // Foundation's Process would inherit the descriptors of other tests, and they would wait for its end.
+        process = try ChildProcess(
+            "/usr/bin/env",
+            [environment["HOLDFAST_PYTHON"] ?? "python3", "-c", Self.program, place],
+            environment: environment,
+            standardInput: File(adopting: dup(input.fileHandleForReading.fileDescriptor), path: "input"),
+            standardOutput: File(adopting: dup(output.fileHandleForWriting.fileDescriptor), path: "output")
+        )
+        // Otherwise a read would wait for ever after the end of the process.
+        try output.fileHandleForWriting.close()
+    }
+
+    deinit { kill() }
+
+    /// Runs a statement, and returns the first column of its rows.
+    @discardableResult
+    package func run(_ statement: String) throws -> [String] {
+        let line = try turn.withLock { _ in
+            try input.fileHandleForWriting.write(contentsOf: JSONEncoder().encode([statement]) + Data("\n".utf8))
+            var line = Data()
+            while line.last != UInt8(ascii: "\n") {
+                let piece = output.fileHandleForReading.availableData
+                guard !piece.isEmpty else { throw Failure(message: "the process has ended") }
+                line += piece
+            }
+            return line
+        }
+        let answer = try JSONDecoder().decode(Answer.self, from: line)
+        if let error = answer.error { throw Failure(message: error) }
+        return answer.rows ?? []
+    }
+
+    /// Ends the process with SIGKILL; an open transaction is lost.
+    package func kill() {
+        process.kill()
+        _ = try? process.wait()
+    }
+}
