@@ -2,6 +2,8 @@
 import EtcdSupport
 import Foundation
 import Holdfast
+import HoldfastHTTP
+import HoldfastTesting
 import TestSupport
 import Testing
 
@@ -33,6 +35,33 @@ struct LeadRequestTests {
         try await until { (try? await keepers[1].write { $0 }) == 2 }
         #expect(Set(try await cluster.digests()).count == 1)
         for task in running { task.cancel() }
+    }
+
+    @Test("a region's service works with replicas, also when the first one is away") func link() async throws {
+        let cluster = try await NodeCluster(members: 1, replicas: 2)
+        try await cluster.ask(0, "POST", "/configure", #"{"local":"us","regions":["us","eu"],"leaseMs":5000}"#)
+        let directory = try TemporaryDirectory()
+        let database = try RegionDatabase(directory.appending("us"))
+        let link = HTTPLink(urls: cluster.nodes.compactMap { URL(string: "http://127.0.0.1:\($0.port)/link") })
+        let service = RegionService("us", regions: ["us", "eu"], controller: link, outbox: database.outbox)
+        let running = Task { try await service.run() }
+        for request in ["a", "b"] {
+            try await service.write(waitMilliseconds: 60_000) { _ in try await database.take(request) }
+            try await until { try database.saved() == 0 }
+            cluster.nodes[0].end(by: SIGKILL)
+        }
+        let entries = try [QueueEntry](jsonLines: try await cluster.ask(1, "GET", "/batches?region=eu").body)
+        #expect(entries.map(\.write.request) == ["a", "b"])
+        running.cancel()
+        try await running.value
+    }
+
+    @Test("a service in Python has each order once, while replicas with TLS and regions are killed") func python()
+        async throws
+    {
+        let example = Tool.source("Examples/Replicas/run").path
+        let outcome = try await Tool.runBeside([Tool.path("holdfast-node")], program: example)
+        #expect(outcome.status == 0 && outcome.output.contains("each once"), "\(outcome.output)\(outcome.talk)")
     }
 
     /// It is among these suites because it needs the processors for itself.

@@ -31,6 +31,33 @@ import Testing
         try #require(await Conversation.hold(cluster.nodes[0].port, body))
     }
 
+    @Test("a replica ends with exit code 0 while connections arrive, and while a request waits") func ending()
+        async throws
+    {
+        let cluster = try await NodeCluster(members: 1, replicas: 1)
+        try await cluster.ask(0, "POST", "/configure", Self.deployment)
+        let node = cluster.nodes[0]
+        for _ in 0..<12 {
+            let waiting = try #require(Conversation(node.port))
+            waiting.say("GET /lead?after=9 HTTP/1.1\r\n\(Self.fields)\r\n")
+            // The stopped process finds the signal and the connections at the same moment.
+            node.signal(SIGSTOP)
+            let connections = (0..<100).map { _ in Conversation(node.port) }
+            node.signal(SIGTERM)
+            #expect(try await beside { node.end(by: SIGCONT) } == .exited(0), "\(node.log.suffix(2000))")
+            withExtendedLifetime((waiting, connections)) {}
+            try node.start()
+            try await cluster.waitUntilReady()
+        }
+    }
+
+    @Test("an invalid name is refused before anything is created") func name() async throws {
+        let directory = try TemporaryDirectory()
+        let words = [directory.appending("r"), "--name", "r 1", "--etcd", "127.0.0.1:\(try LoopbackPort.free())"]
+        let outcome = try await Tool.runBeside(words, program: Tool.path("holdfast-node"))
+        #expect(outcome.status == 64 && outcome.talk.contains("--name") && !FileSystem.exists(directory.appending("r")))
+    }
+
     @Test("a client may use HTTP/1.0, send several requests at once, close its side, or name the whole address")
     func clients() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)

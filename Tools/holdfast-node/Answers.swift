@@ -25,7 +25,7 @@ extension Response {
         Response(status, type: "text/plain; version=0.0.4", Array(text.utf8))
     }
 
-    private init(_ status: HTTPResponse.Status, type: String, _ body: [UInt8]) {
+    init(_ status: HTTPResponse.Status, type: String, _ body: [UInt8]) {
         let body = ResponseBody(byteBuffer: ByteBuffer(bytes: body))
         self.init(status: status, headers: [.contentType: type], body: body)
     }

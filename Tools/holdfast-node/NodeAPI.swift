@@ -4,6 +4,7 @@ import HTTPTypes
 import Holdfast
 import Hummingbird
 import NIOCore
+import Platform
 import RaftApply
 import TextFormats
 
@@ -16,6 +17,7 @@ struct NodeAPI: Sendable {
     let deliveries: Deliveries
     let failovers: Failovers
     let endpoint: APIEndpoint
+    let history = QueueHistory()
 
     private static let pieceBytes = 256 << 10
     /// The largest append that is parsed on the event loop, which takes a millisecond.
@@ -30,6 +32,7 @@ struct NodeAPI: Sendable {
         var server = APIServer(address: endpoint.address, loop: loop, isShort: isShort, handler: answer)
         server.logger = replica.options.logger
         server.limits = endpoint.limits
+        server.listens = ServiceManager.reportReady
         server.tls = { credentials.server }
         server.check = { request, channel in
             try rules.check(request.head, isLocal: channel.localAddress?.isLoopback ?? false)
@@ -56,6 +59,8 @@ struct NodeAPI: Sendable {
         switch request.method {
         case .get, .head: return try await read(request.path, query)
         case .post where request.path == "/append": return .json(try await append(request.body, query))
+        case .post where request.path == "/link":
+            return Response(.ok, type: "text/plain", await controller.answer(request.body))
         case .post: return try await change(request, query)
         default:
             throw BadRequest("There is no \(request.method.rawValue) \(request.path). See the guide 'Run on etcd'.")
@@ -63,6 +68,7 @@ struct NodeAPI: Sendable {
     }
 
     private func read(_ path: String, _ query: Query) async throws -> Response {
+        if let file = StatusPage.file(path) { return file }
         switch path {
         case "/state": return .json(try await state(try query.consistency()))
         case "/configuration":
@@ -73,6 +79,7 @@ struct NodeAPI: Sendable {
         case "/live": return live()
         case "/ready": return await ready()
         case "/status": return .json(try await status())
+        case "/overview": return .json(try await overview())
         case "/deliveries":
             // Only the leading replica sends.
             return .json(deliveries.json(replica.isLeading ? try await controller.statistics(.local) : []))

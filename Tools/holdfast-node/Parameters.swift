@@ -11,7 +11,7 @@ extension APIRequest {
     private static let reads = [
         "/state": "consistency", "/configuration": "consistency", "/plan": "consistency", "/digest": "index",
         "/batches": "region max consistency", "/replay": "region consistency", "/status": "", "/deliveries": "",
-        "/lead": "after consistency",
+        "/lead": "after consistency", "/overview": "",
         "/dlq": "region from max values position* key all consistency",
     ]
     private static let changes = [
@@ -22,9 +22,9 @@ extension APIRequest {
         "/pause": "region reason epoch", "/resume": "region epoch", "/replay": "region epoch",
         "/clear-resync": "region epoch", "/dlq/retry": "region position* key all dropReplaced force epoch",
         "/dlq/drop": "region position* key all epoch", "/check-digest": "epoch", "/raise-version": "epoch",
-        "/snapshot": "epoch",
+        "/snapshot": "epoch", "/link": "",
     ]
-    private static let withBody: Set<String> = ["/append", "/configure", "/replay"]
+    private static let withBody: Set<String> = ["/append", "/configure", "/replay", "/link"]
 
     /// Throws ``BadRequest`` if the request has a parameter that it does not take, or one twice.
     func checkParameters() throws {

@@ -1,10 +1,13 @@
 #if Etcd
 import RegionFailover
+import TextFormats
 
 /// A problem, and the next command.
 struct Problem {
     var text: String
     var next: String
+
+    var json: JSON { .object([("problem", .string(text)), ("next", .string(next))]) }
 }
 
 extension ClusterStatus {

@@ -9,6 +9,7 @@ import NIOCore
 import NIOPosix
 import Platform
 import RaftApply
+import TextFormats
 import UnixSignals
 
 /// Runs one replica with an HTTP API.
@@ -91,6 +92,10 @@ struct Run: AsyncParsableCommand {
                 metadata: ["holdfast.http": "\(listen)", "holdfast.exposure": "\(exposure)"]
             )
         }
+        // A name has the same rules as that of a region.
+        guard RegionID(utf8: name.utf8) != nil else {
+            throw ValidationError("'\(printable(name))' is not a valid --name: use 1 to 63 of A-Z a-z 0-9 . _ -")
+        }
         let sinks = try sinks.map(Self.sink)
         // The log, short requests and the state machine share one event loop, so that an append changes no thread.
         let loop = MultiThreadedEventLoopGroup.singleton.next()
@@ -157,6 +162,7 @@ struct Run: AsyncParsableCommand {
                 group.addTask { try await replica.run() }
                 group.addTask { try await api.run(on: loop) }
                 group.addTask { await api.controller.listen { api.failovers.count($0) } }
+                group.addTask { try await api.history.follow(api.controller) }
                 group.addTask { try await ownName.keep() }
                 group.addTask { try await endpoint.credentials.follow(logger) }
                 for try await _ in group {}

@@ -50,8 +50,9 @@ struct Status: AsyncParsableCommand {
         if (format ?? (output.isTerminal ? .table : .json)) == .table {
             try output.write(Array((status.table(problems).joined(separator: "\n") + "\n").utf8))
         } else {
-            let list = problems.map { JSON.object([("problem", .string($0.text)), ("next", .string($0.next))]) }
-            try output.write(Array((JSON.object(members + [("problems", .array(list))]).line + "\n").utf8))
+            try output.write(
+                Array((JSON.object(members + [("problems", .array(problems.map(\.json)))]).line + "\n").utf8)
+            )
         }
     }
 

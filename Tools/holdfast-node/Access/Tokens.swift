@@ -84,12 +84,13 @@ struct Tokens: Sendable {
 extension APIRequest {
     private static let probes: Set<String> = ["/live", "/ready", "/health"]
     /// The changes that services make; operators make the others.
-    private static let writes: Set<String> = ["/append", "/acknowledge", "/drain", "/heartbeat", "/lead"]
+    private static let writes: Set<String> = ["/append", "/acknowledge", "/drain", "/heartbeat", "/lead", "/link"]
 
     /// The role that the request needs; nil if everyone may send it.
     fileprivate var role: Role? {
         switch method {
-        case .get, .head: Self.probes.contains(path) ? nil : .read
+        // The page's files have no data; it asks for a token itself.
+        case .get, .head: Self.probes.contains(path) || StatusPage.file(path) != nil ? nil : .read
         default: Self.writes.contains(path) ? .write : .operate
         }
     }

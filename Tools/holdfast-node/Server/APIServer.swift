@@ -26,6 +26,8 @@ struct APIServer: Sendable {
     var check: @Sendable (APIRequest, any Channel) throws -> Void = { _, _ in }
     /// Whether a request is answered on the event loop, which must not be kept busy for long.
     var isShort: @Sendable (APIRequest) -> Bool = { _ in false }
+    /// Called once the server accepts connections.
+    var listens: @Sendable () -> Void = {}
     let handler: Handler
 
     /// Answers requests until the task is cancelled, and then closes all connections.
@@ -46,20 +48,26 @@ struct APIServer: Sendable {
                 address: .hostname(address.host, port: Int(address.port)),
                 availableConnectionsDelegate: connections.gate
             ),
-            onServerRunning: { [logger] listener in
+            onServerRunning: { [logger, listens] listener in
                 try? await listener.pipeline.addHandler(AcceptErrors(logger), position: .first).get()
+                listens()
             },
             eventLoopGroup: loop,
             logger: quiet
         )
         // Connections inherit the executor, so that short requests change no thread.
         let executor = HandedExecutor { [loop] in loop.execute($0) }
-        try await withTaskCancellationHandler {
-            try await withTaskExecutorPreference(executor) { try await server.run() }
+        // NIO traps if the server's own task is cancelled while a new connection waits for it.
+        let serving = Task(executorPreference: executor) { try await server.run() }
+        let result = await withTaskCancellationHandler {
+            await serving.result
         } onCancel: {
             connections.close()
+            Task { try? await server.shutdownGracefully() }
         }
-        guard Task.isCancelled else { throw ServerEnded(address: address) }
+        guard !Task.isCancelled else { return }
+        try result.get()
+        throw ServerEnded(address: address)
     }
 
     @concurrent private func answer(

@@ -7,6 +7,7 @@ import NIOCore
 import NIOHTTP1
 import NIOSSL
 import Platform
+import ReplayStore
 import Synchronization
 
 /// Prepares each connection for HTTP/1.1, with the newest certificate.
@@ -30,7 +31,15 @@ struct APIChannel: ServerChildChannel {
         }
     }
 
-    func handle(value: HTTP1Channel.Value, logger: Logger) async { await http.handle(value: value, logger: logger) }
+    func handle(value: HTTP1Channel.Value, logger: Logger) async {
+        await withTaskGroup { group in
+            group.addTask { await http.handle(value: value, logger: logger) }
+            // The end of the server cancels the requests that wait.
+            group.addTask { await connections.ending.wait(for: nil, after: 0) }
+            await group.next()
+            group.cancelAll()
+        }
+    }
 }
 
 /// The open connections of a server.
@@ -39,6 +48,7 @@ final class Connections: Sendable {
     private static let refusedMax = 64
 
     let limits: APILimits
+    let ending = QueueSignal()
     private let channels = Mutex<[ObjectIdentifier: any Channel]>([:])
 
     init(_ limits: APILimits) { self.limits = limits }
@@ -59,7 +69,10 @@ final class Connections: Sendable {
         return count > limits.connections ? limits.manyConnections : nil
     }
 
-    func close() { for channel in channels.withLock({ Array($0.values) }) { channel.close(promise: nil) } }
+    func close() {
+        ending.end()
+        for channel in channels.withLock({ Array($0.values) }) { channel.close(promise: nil) }
+    }
 }
 
 /// Lets the server go on after a connection that could not be accepted, for example without a free file descriptor.

@@ -1,6 +1,7 @@
 import ArgumentParser
 import Glibc
 import Holdfast
+import Platform
 import TextFormats
 
 struct Replay: AsyncParsableCommand {
@@ -124,6 +125,7 @@ struct Replay: AsyncParsableCommand {
         let receiver = ReplayReceiver(transport, turns, before, isVerbose: verbose, asJSON: asJSON)
         defer { receiver.endProgress() }
         let run = ReplayRun(turns, receiver, once: once, giveUpAfterMilliseconds: giveUpAfter?.milliseconds)
+        ServiceManager.reportReady()
         let end = try await run.send(signals)
         return (end, ReplaySummary(before, try turns.look(), receiver.tally, redelivered: run.redelivered))
     }

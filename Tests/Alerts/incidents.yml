@@ -1,0 +1,1164 @@
+# Written by record.py.
+rule_files: [../../Packaging/alerts.yml]
+evaluation_interval: 15s
+tests:
+  - name: rolling restart
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x2 stale stale 1x4 stale stale 1x17'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '1 stale 1 stale stale stale 0 1 stale 1 stale stale 0x6 stale 0x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '0 stale 0 stale stale stale 0x1 stale 0 stale stale 0x1 1x4 stale 1x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0 stale 0 stale stale stale 1 0 stale 0 stale stale 1x1 0x4 stale 0x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '1x2 0x1 stale stale 1x2 0x1 stale stale 0x15'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '0x4 stale stale 0x2 1x1 stale stale 1x15'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x2 1x1 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '1x2 0x3 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '0x6 stale stale 1x2 0x1 stale stale 1x13'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x2 1x3 stale stale 0x2 1x1 stale stale 0x13'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1 0 1 stale stale 0 1x1 0 1 stale stale 1x6 0 1x9'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0.001 0x1 0.16 0 stale stale 0x3 0.099 0.001 0 0.494 0x9'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0.001 0x1 0.16 0 stale stale 0 0.125 0x1 0.099 0.001 0 0.494 0x9'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0 0.023 0.068 0x1 stale stale 0.169 0x7 0.161 0x5'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0 0.528 0x2 stale stale 0 0.023 0.068 0x1 stale stale 0x15'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0.485 0x3 2.98 0 stale stale 0x4 stale stale 0x7 0.074 0x4'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x2 stale stale 1x4 stale stale 1x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x2 stale stale 1x4 stale stale 1x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x2 stale stale 1x4 stale stale 1x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x4 stale stale 1x4 stale stale 1x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="suspect"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="failed"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="healthy"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x6 stale stale 1x4 stale stale 1x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.711 stale 0 stale stale stale 0.031 0.588 stale 0.733 stale stale 0.659 0 0.682 0x1 0.203 1.02 stale 0x1 0.444 0.412 0.021 0.329 0.477 0.002 0.955 0.228'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0.317 stale 0.352 stale stale stale 18.9 0 stale 0 stale stale 12.9 27.5 0 0.417 0.449 0 1.11 stale 0.838 0.241 0.505 0x1 0.367 0x1 0.244 0.087'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0 stale 0.247 stale stale stale 0 2 stale 32.3 stale stale 0 0.533 10.7 25.3 0.117 0.911 0 stale 0.131 0.712 0 0.076 0.397 0 0.475 0.194 0x1'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.711 0.795 0 12.2 27.5 stale stale 0.725 0.735 0 14.2 29.5 stale stale 0 0.628 1.2 0.203 0.05 0 0.365 0 0.444 0 0.021 0.329 0.477 0x2'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.317 0 0.302 0.527 0 stale stale 0x1 0.432 0 0.323 stale stale 0.484 0 0.255 0x1 1.04 0 0.241 0.505 0.642 0 0.367 0 0.009 0.409 0.988'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0 0.593 0.303 0 0.207 stale stale 3.23 18 2.49 0.491 0 stale stale 11.2 26 0 0.911 0.316 0.915 0.496 0.712 0 0.718 0.397 0 0.475 0.198 0.165 0.901'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.728 0.365 0 12.9 27.5 0x1 stale stale 0.839 14.2 29.5 0x1 stale stale 0.89 0.203 0.05 1.24 0.365 0.43 0.444 0.56 0.836 0.329 0.477 0x1 0.251'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.452 0 0.459 0x1 7.7 20.3 stale stale 0.114 0 0.323 13.3 28.6 stale stale 0.308 0x1 0.298 0 0.671 0.505 0 0.815 0.367 0 0.009 0.409 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0 0.444 0.229 0.651 0.207 0.193 0.031 stale stale 0 0.491 0 0.421 0.414 stale stale 0 0.911 0.316 0 0.496 0x1 0.229 0x1 0.475 0.198 0.165 0.034'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x2 stale stale 0x4 stale stale 0x17'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x4 stale stale 0x4 stale stale 0x15'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x6 stale stale 0x4 stale stale 0x13'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x2 0x1 1x4 0x1 1x17'}
+      - {series: 'up{job="holdfast",instance="r2"}', values: '1x4 0x1 1x4 0x1 1x15'}
+      - {series: 'up{job="holdfast",instance="r3"}', values: '1x6 0x1 1x4 0x1 1x13'}
+    promql_expr_test:
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30s
+        exp_samples: []
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 435s
+        exp_samples: []
+  - name: lost replica
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '1x4 stale 1x12 stale 1x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '0x4 stale 0x12 stale 0x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0x4 stale 0x12 stale 0x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x29'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1x4 0 1x12 0 1x9'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x13 0.064 0 0.359 0.001 0x11'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x4 0.198 0x4 0.097 0x1 0.064 0x1 0.001 0x11'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0.234 0 0.889 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0 0.33 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x1 0.014 0x3 0.412 0x13 0.069 0x1 0.136 0x3'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x1 0.014 0x15 0.225 0.103 0x8'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.334 0 0.637 0x1 stale 0.876 0x1 0.318 0 0.535 0.808 0x2 0.489 0x1 stale 0.994 0 0.553 0.067 0 0.365 0.214 0x1 0.972'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0 0.544 0 10.9 26 stale 55.8 70.7 85.6 101 115 130 146 160 176 191 205 220 235 stale 266 280 295 311 326 340 356 370 386 401'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0.1 0.121 0.498 0.183 1.64 stale 0 0.557 0.822 0 0.351 0x1 0.044 0.702 0.883 0 0.141 0.005 stale 0 0.028 0x1 0.172 0x1 0.26 0.25 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0 0.657 0.603 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.205 0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0.058 0.778 0.521 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0x1 0.5 0 0.243 0x1 0.548 0 0.318 0.695 0.535 0x2 0.373 0.36 0x1 1.82 0.994 0 0.553 0.067 0 0.365 0.214 0.954 0x1'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.262 0.565 0 10.9 27.4 44 56.1 71.2 86.7 101 116 130 146 161 177 191 207 222 235 253 266 280 295 311 326 340 356 371 386 401'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.123 0.18 0.693 0.183 0 0.232 0.276 0 0.751 0x2 0.299 0.053 0.829 0x1 0.087 0.005 0x1 0.028 0x1 0.172 0x2 0.25 0.067'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x29'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r2"}', values: '1x2 0x26'}
+      - {series: 'up{job="holdfast",instance="r3"}', values: '1x29'}
+    promql_expr_test:
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30s
+        exp_samples: []
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 435s
+        exp_samples: [{"labels": "{alertname=\"HoldfastReplicaAway\"}", "value": 1}]
+  - name: lost etcd
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: 'stale stale 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: 'stale stale 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: 'stale stale 1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '1x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '0x1 1 0x26'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x2 0x26'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x1 0x27'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x2 0.735x26'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0 1.58 0.785 0x26'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0 1.58 0 0.735x26'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0 0.714 0x27'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0 0.714 0 0.735x26'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: 'stale stale 0.419 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: 'stale stale 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: 'stale stale 0.682 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.397 1.35 0.478 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.452 0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0 1.14 0.776 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.397 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.452 0.607 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0 0.09 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x29'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r2"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r3"}', values: '1x29'}
+    promql_expr_test:
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30s
+        exp_samples: []
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 435s
+        exp_samples: [{"labels": "{alertname=\"HoldfastLogUnreachable\"}", "value": 1}]
+  - name: lost cluster
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: 'stale 0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: 'stale 1x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: 'stale 0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '1x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '0 1x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x1 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0 0.292 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: 'stale 0.39 0.456 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: 'stale 0 0.726 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: 'stale 0.003 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.848 0.526 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.191 0 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0 0.147 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.848 0.591 0.465 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.191 0x1 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0 0.194 0.308 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x2 stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale stale'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x2 0x26'}
+      - {series: 'up{job="holdfast",instance="r2"}', values: '1x2 0x26'}
+      - {series: 'up{job="holdfast",instance="r3"}', values: '1x2 0x26'}
+    promql_expr_test:
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30s
+        exp_samples: []
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 435s
+        exp_samples: [{"labels": "{alertname=\"HoldfastDown\"}", "value": 1}]
+  - name: lost primary
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '0x4 stale 0x7 stale 0x14'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '1x4 stale 1x7 stale 1x14'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0x4 stale 0x7 stale 0x14'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: 'stale 0 stale 0x1 stale 0x23'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: 'stale 1 stale 1x1 stale 1x23'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: 'stale 0 stale 0x1 stale 0x23'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '0x7 stale 0x20'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '1x7 stale 1x20'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x7 stale 0x20'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1x4 0 1x7 0 1x14'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '0 1 0 1x1 0 1x23'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x7 0 1x20'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x1 0.4 0 0.754 0.216 0x1 0.001 0x4 0.248 0x2 0.11 0x10'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x1 0.4 0 0.754 0x2 0.001 0.221 0x18 0.09'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0.369 0.017 0x1 1.66 0x4 0.06 0x7 0.343 0x8 0.21'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0.369 0.017 0x1 0.927 0 0.508 0x8 0.205 0x1 0.343 0x9'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x1 0.305 0 1.74 2.05 0x12 1.45 0x3 0.017 0x4'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0.192 0x2 1.74 2.05 0x12 1.45 0x3 0.017 0x4'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.515 0.228 0 0.312 1.93 stale 0.101 0 0.03 0x2 0.734 0.215 stale 0.474 0x3 0.999 0x2 0.28 0x1 0.103 0.124 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0 0.06 0.535 0.048 0 stale 0.548 0.441 0 0.016 0.173 0.145 0 0.33 stale 0.1 0.001 2.06 0.018 1.13 0.208 0.212 0.074 0.271 0.006 0.099 0.432 0.186 0.123 0.621'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0.288 0 0.804 0 0.804 stale 0 0.292 1.01 0.593 0.168 0.272 0.559 0 stale 0 0.264 0.522 0.012 0.9 0 0.377 0.288 0.249 0 0.526 0.004 0x1 0.404'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: 'stale 0.228 stale 0.349 0.169 stale 0.683 0 0.209 0.494 0x1 0.734 0.215 0.636 0.474 1.01 1.06 0 0.288 0x3 0.06 0.564 0 0.103 0.124 0.72'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: 'stale 0.06 stale 0.021 0.719 stale 0 0.444 0.179 0.51 0.173 0.145 0 0.33 0 0.1 1.01 0.46 0.018 0.164 0.299 0.212 0.074 0.271 0.052 0.663 0.405 0.186 0.123 0.162'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: 'stale 0 stale 0x1 stale 0.582 0.286 0x1 0.168 0.272 0.559 0 0.641 0x2 0.012 0 0.091 0.377 0.288 0.249 0x1 0.023 0x2'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0 0.298 0.176 0.349 0.206 1.92 0x1 stale 0.494 0x2 0.179 0.636 0.474 0 0.006 1.25 0.413 0x1 0.771 0 0.06 0x1 0.103 0.124 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.125 0.157 0.601 0.021 0.83 1.76 0.824 0.444 stale 0.51 0.173 0.145 0.338 0.294 0 0.1 0.157 0 1.27 0.331 0.299 0.212 0.845 0.321 0.052 0.159 0.405 0.186 0.123 0.493'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '1.02 0x4 0.211 0.286 stale 0 0.168 0.272 0.897 0 0.641 0 0.592 0.65 0x1 0.091 0.377 0 0.32 0 0.606 0.023 0x1 0.331'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x29'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r2"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r3"}', values: '1x29'}
+    promql_expr_test:
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30s
+        exp_samples: []
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 435s
+        exp_samples: [{"labels": "{alertname=\"HoldfastPrimarySilent\"}", "value": 1}, {"labels": "{alertname=\"HoldfastRegionSilent\"}", "value": 1}]
+  - name: lost secondary
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '0x2 stale stale stale 0x23'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '1x2 stale stale stale 1x23'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0x2 stale stale stale 0x23'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '0x2 stale 0x4 stale 0x19'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '1x2 stale 1x4 stale 1x19'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x2 stale 0x4 stale 0x19'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '0x1 stale 0x26'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '1x1 stale 1x26'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x1 stale 0x26'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1x2 0x2 1x23'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x2 0 1x4 0 1x19'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x1 0 1x26'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x19 1x9'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x19 1x9'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x19 1x9'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x2 0.024 0.056 0.086 0.124 0.196 0.246 0.294 0.37 0.446 0.518 0.588 0.67 0.738 0.802 0.852 0.924 0.986 1x9'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x2 0.026 0.058 0.086 0.126 0.2 0.246 0.298 0.374 0.448 0.522 0.59 0.672 0.74 0.804 0.854 0.926 0.988 1x9'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x2 0.026 0.06 0.09 0.128 0.2 0.248 0.298 0.374 0.448 0.522 0.592 0.676 0.742 0.806 0.856 0.928 0.992 1x9'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x4 0.935 0x1 0.037 0x20'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x2 5.39 20.7 35.8 49.5 64.6 79.7 94.4 109 125 140 155 170 185 200 214 229 245 241 221 214 206 209 210 209 207x1 204'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0.393 0.329 0 0.11 0 1.58 0x2 0.037 0x8 0.007 0x9'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0 0.329 0 7.53 21.3 36.5 50.4 65.5 80.3 95.6 110 125 141 155 170 185 201 215 230 246 241 221 214 206 209 210 209 207x1 204'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x3 0.662 3.05 1.15 0 0.509 0.037 0x3 0.001 0x3 1.21 0x9'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x2 8.95 22.5 37.9 51.9 65.5 81.9 95.6 110 125 141 155 171 185 202 215 230 247 240 221 214 206 209 210 209 207x1 204'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.38 0.595 0.103 stale stale stale 0.344 0x1 0.798 0x1 0.001 1.06 1.3 0.195 0.135 0.996 0.444 1.28 0.808 0.245 0.221 0.228 0.069 0 1.31 0.651 0 0.821'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0x2 stale stale stale 0 0.505 0.079 0 0.144 0.69 0.777 0x1 0.383 0 0.292 0.24 1.49 0 0.94 0.024 0.597 0 0.036 0x1 0.123 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0.07 0.252 0.012 stale stale stale 0.515 0.365 0.957 0.457 0.41 0.973 0 0.107 0.589 0 0.188 0x2 0.761 0x2 0.472 0.011 0.776 0.742 0.106 0.077'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0 0.661 0.007 stale 0.212 0.076 0.344 0x1 stale 0.657 0.168 0.588 0 0.367 0.195 0.014 0.996 0.175 0 1.14 0.395 0.221 0.862 0.69 0 0.031 0x1 0.821'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.825 0x1 stale 0.214 0x1 0.549 0.079 stale 0.801 0.858 0 0.096 0.497 0.383 0 0.292 0 0.012 0.329 0 0.024 0 0.621 0.036 0.491 0.617 0.123 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0.895 0.286 0.141 stale 0 0.351 0.515 0.215 0.957 stale 0x1 0.587 0.203 0x1 0.102 0 0.806 0.608 0 0.15 0 0.634 0 0.011 0 0.07 0.106 0.077'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.552 0.215 stale 0x2 0.06 0x3 0.491 0.009 0 0.94 0 1.21 2.33 0.458 0.1 0 0.395 0.221 0.131 0.69 0 0.031 0.516 0 0.821'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0 0.862 stale 0.559 0.332 0.002 0 0.549 0.192 0.471 0.272 0 0.659 0.096 0 0.1 0x1 0.283 0 0.454 0 0.024 0.534 0.621 0.036 0.491 0 0.123 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.013 0 stale 0.592 0.134 0.167 0.31 0.215 0.383 0.895 0.57 0.323 0 0.203 0.573 0.877 0.051 1.33 0 0.224 0.125 0.15 0x2 0.011 0 0.586 0.106 0.077'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x29'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r2"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r3"}', values: '1x29'}
+    promql_expr_test:
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30s
+        exp_samples: []
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 435s
+        exp_samples: [{"labels": "{alertname=\"HoldfastRegionSilent\"}", "value": 1}, {"labels": "{alertname=\"HoldfastQueueNearlyFull\"}", "value": 1}, {"labels": "{alertname=\"HoldfastNeedsResync\"}", "value": 1}]
+  - name: refused write
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '0x2 stale 0 stale 0x2 stale 0x19'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '1x2 stale 1 stale 1x2 stale 1x19'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0x2 stale 0 stale 0x2 stale 0x19'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '0x1 stale 0x4 stale 0x20'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '1x1 stale 1x4 stale 1x20'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x1 stale 0x4 stale 0x20'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x29'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1x2 0 1 0 1x2 0 1x19'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x1 0 1x4 0 1x20'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0.174 0x1 1.18 0x11 0.001 0x5 0.001 0x5'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x2 10.3 24.3 40 54.3 69 83.9 99.4 114 129 144 159 174 189 204 219 234 249 264 279 294 309 324 339 354 369 384 399'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0x2 11.1 25.1 41 54.7 69.4 84.9 100 114 129 145 159 175 189 204 219 234 250 264 279 294 310 324 339 354 369 384 399'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0 0.379 0.371 0.126 0x25'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x2 12.1 26.4 42 55.7 69.7 86.6 101 115 130 146 159 176 189 205 219 235 251 266 279 294 310 325 339 354 370 384 399'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x2 96x26'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.312 0.677 0 stale 0.739 stale 1.31 0x1 stale 0.348 0.568 0.236 0.199 0x3 0.062 0.693 0.038 0x2 0.094 0.139 0.328 0.055 0.014 0.203'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0x1 0.415 stale 0.024 stale 0 0.547 0.377 stale 0.942 0x1 0.725 0.086 0.016 0.187 1.1 0.167 0x1 0.337 0.787 0.872 0.267 0 0.522 0.928 0 0.312'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0.813 0.192 0.155 stale 0 stale 0.286 0.158 0.22 stale 0 0.431 0.414 0 0.394 0.27 0.568 0.26 0 0.327 0.182 0.001 0.65 0.589 0 0.166 0x1 0.326 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.749 0 stale 0.049 0.813 1.97 0 0.986 stale 0.868 0.495 0 0.083 0.587 0.724 0.895 0 0.62 0.062 0.693 0.038 0 0.303 0.554 0.912 0.139 0.328 0.335 0.82 0.203'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.242 0.72 stale 0.051 0.049 0.48 0.031 0.228 stale 0x1 0.526 0x1 0.81 0.911 0.228 0 0.167 0x1 0.337 0 0.23 0x1 0.522 0 0.806 0.312'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0 0.912 stale 0x2 0.317 0 stale 0.13 0.147 0.957 0.052 0.388 0x1 0.533 0.88 0 0.327 0.182 0.001 0.953 0 0.818 0.166 0 0.28 0x1'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.749 0.64 1.25 0.008 0 0.229 0x1 0.239 0x1 0.131 0.083 0 0.872 1.22 0x1 0.062 0.108 0x1 0.492 0 0.137 0.139 0.328 0.335 0 0.203'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.242 0 0.058 0.146 0.65 0.151 0.066 0.41 0.105 1.04 0.577 0.657 0 0.494 0.864 0 0.228 0.625 0.167 0 0.096 0.337 0.189 0.84 0.333 0 0.522 0 0.097 0.312'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0 0.24 0x1 0.601 0 0.402 0.182 0 1.17 0.724 0 0.052 0.882 0 0.32 0.533 0.34 0 0.308 0.241 0.001 0 0.61 0 0.166 0 0.28 0.42 0'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x29'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r2"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r3"}', values: '1x29'}
+    promql_expr_test:
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30s
+        exp_samples: []
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 435s
+        exp_samples: [{"labels": "{alertname=\"HoldfastWriteRefused\"}", "value": 1}, {"labels": "{alertname=\"HoldfastQueueOld\"}", "value": 1}]
+  - name: forgotten chores
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="eu"}', values: '0x2 1x26'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r1",region="us"}', values: '1x2 0x26'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="eu"}', values: '0x2 1x26'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r2",region="us"}', values: '1x2 0x26'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="eu"}', values: '0x2 1x26'}
+      - {series: 'holdfast_acting_primary{job="holdfast",instance="r3",region="us"}', values: '1x2 0x26'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r1",region="us"}', values: '0x2 1x26'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r2",region="us"}', values: '0x2 1x26'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_awaits_readmission{job="holdfast",instance="r3",region="us"}', values: '0x2 1x26'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="eu"}', values: '0x2 1x26'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="eu"}', values: '0x2 1x26'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x2 1x26'}
+      - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: 'stale stale stale 1x1 stale 1x12 stale 1x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: 'stale stale stale 0x1 stale 0x12 stale 0x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: 'stale stale stale 0x1 stale 0x12 stale 0x9'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '1x2 stale 1x3 stale 1x20'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '0x2 stale 0x3 stale 0x20'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x2 stale 0x3 stale 0x20'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '1x1 stale 1x2 stale 1x22'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '0x1 stale 0x2 stale 0x22'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x1 stale 0x2 stale 0x22'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '0x2 1x1 0 1x12 0 1x9'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x2 0 1x3 0 1x20'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x1 0 1x2 0 1x22'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_needs_resync{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="ap"}', values: '0x2 1x26'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="ap"}', values: '0x2 1x26'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="ap"}', values: '0x2 1x26'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_paused{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0.513 0x1 6.87 21.8 37.4 52.4 66.9 83.1 96.7 112 127 142 157 172 187 202 217 232 248 262 277 292 307 322 337 352 367 382 396'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0.513 0x3 1.66 0x7 0.001 0x1 0.044 0x4 0.016 0x5'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0 0.04 0 8.32 23.6 40 52.8 67.6 84 97.1 112 127 143 157 172 187 203 217 232 249 263 277 292 307 322 337 352 367 382 397'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0 0.04 0x2 0.003 0x23'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x2 10.2 24.3 41.3 55.5 68.1 85.2 97.6 112 127 144 157 173 188 204 218 232 250 263 277 292 308 323 337 352 367 383 397'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x2 0.063 0x25'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x2 0x26'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x2 1x26'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x2 0x26'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x2 1x26'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="healthy"}', values: '1x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x29'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x2 0x26'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x2 1x26'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="suspect"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r1",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r2",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
+      - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x29'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: 'stale stale stale 0.426 0.369 stale 1.4 0.245 0 0.695 0.064 0.663 0.511 0.147 0 0.781 0x1 0.991 stale 0.047 0 0.489 0.48 0 0.694 0 0.32 0 0.384'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: 'stale stale stale 1.09 0 stale 0.696 0 0.097 0.706 0x1 0.029 0.067 0.625 0 0.673 0.523 0 stale 0.016 0.665 0.236 0 0.757 0 1.15 0 0.288 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: 'stale stale stale 0 0.381 stale 0 0.393 0.321 0 0.453 0.171 0x1 0.46 0.833 0.311 1.38 0.35 stale 0 0.572 0 0.922 0.914 0.21 0.933 0.531 0.037 0.529'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.164 0.952 0.54 stale 0.274 1.51 0.376 0.262 stale 0.695 0.705 0 0.446 0.1 0.694 0 0.944 0.425 0 0.488 0x1 0.29 0 0.442 0.694 0.225 0.32 0.795 0.988'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0 0.753 0.434 stale 0 0.127 0x1 stale 0.706 0.641 0.401 0.046 0x1 0.354 0.411 0.948 0.174 0 0.115 0.665 0 0.615 0x4 0.604'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0.135 0x1 stale 0.403 0 0.516 0.394 stale 0x1 0.572 0 1.04 1.15 0.095 0x1 0.524 0.293 0.109 0.572 0.847 0.492 0.284 0.21 1.16 0.531 0.832 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.164 0 stale 0.628 0 0.237 stale 0.262 0x3 0.403 0.165 0.808 0x1 0.425 0 2.48 0 0.479 0.495 0 0.442 0.694 0.681 0.32 0.001 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0 0.277 stale 0 1.08 0 stale 0 0.273 0.014 0.974 0.401 0 0.065 0.114 0.354 0.781 0.948 0.174 0 0.115 0.05 0.205 0.615 0x1 0.456 0 0.231 0.846'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.135 1.08 stale 0.176 0.231 0.112 stale 0.394 0.202 0.478 0.333 0.572 0.093 0x1 0.095 0.37 0 0.524 0.615 0.109 0x1 0.492 0.284 0.21 0 0.531 0 0.242'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x29'}
+      - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x29'}
+      - {series: 'up{job="holdfast",instance="r1"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r2"}', values: '1x29'}
+      - {series: 'up{job="holdfast",instance="r3"}', values: '1x29'}
+    promql_expr_test:
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30s
+        exp_samples: []
+      - expr: max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 435s
+        exp_samples: [{"labels": "{alertname=\"HoldfastDeadLetters\"}", "value": 1}, {"labels": "{alertname=\"HoldfastAwaitsReadmission\"}", "value": 1}, {"labels": "{alertname=\"HoldfastReplayPaused\"}", "value": 1}, {"labels": "{alertname=\"HoldfastQueueOld\"}", "value": 1}]
