@@ -87,7 +87,10 @@ import Testing
     func closedDescriptor() async throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("store")
-        let controller = try await create(path)
+        // With a socket, the tool would not try the lock.
+        var options = Deployment.options
+        options.listens = false
+        let controller = try await create(path, options: options)
         for name in ["LOCK", "data.mdb"] {
             let descriptor = unsafe open(path + "/" + name, O_RDWR)
             try #require(descriptor >= 0)
