@@ -2,6 +2,7 @@
 """Runs LeadWorker in three regions, changes the lead, and compares the databases.
 
     rounds.py LEADWORKER --moves N      planned moves alone: every database must have the same writes in the same order
+    rounds.py LEADWORKER --kills N      kills of the primary alone: every database must have each write once
     rounds.py LEADWORKER --seconds N    kills, pauses and moves at random: every database must have each write once
 
 It names each moment at which two regions accepted writes. Exit status 1 if a promise is broken."""
@@ -72,6 +73,15 @@ class Deployment:
         if answer:
             self.moved.add(answer["epoch"])
 
+    def kill_primary(self):
+        health = self.settle()
+        process, begin = self.processes[health["actingPrimary"]], now()
+        process.kill()
+        process.wait()
+        self.wait(lambda later, _: later["epoch"] > health["epoch"])
+        self.kills.append((health["epoch"], begin))
+        self.start(health["actingPrimary"])
+
     def fault(self, chance):
         health = self.settle()
         name = chance.choice([health["actingPrimary"]] * 3 + ["controller", *REGIONS])
@@ -81,14 +91,12 @@ class Deployment:
             time.sleep(seconds)
             self.pauses.append((name, begin, now()))
             process.send_signal(signal.SIGCONT)
+        elif name == health["actingPrimary"] and seconds > 4:
+            self.kill_primary()
         else:
             process.kill()
             process.wait()
-            if name == health["actingPrimary"] and seconds > 4:
-                self.wait(lambda now, _: now["epoch"] > health["epoch"])
-                self.kills.append((health["epoch"], begin))
-            else:
-                time.sleep(seconds)
+            time.sleep(seconds)
             self.start(name)
 
     def end(self):
@@ -139,7 +147,7 @@ def judge(deployment, databases, is_planned):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("worker")
-    for name, default in [("moves", 0), ("seconds", 0), ("rate", 1000), ("seed", 1)]:
+    for name, default in [("moves", 0), ("kills", 0), ("seconds", 0), ("rate", 1000), ("seed", 1)]:
         parser.add_argument(f"--{name}", type=int, default=default)
     options = parser.parse_args()
     chance = random.Random(options.seed)
@@ -147,10 +155,15 @@ def main():
     deployment = Deployment(options.worker, directory, options.rate)
     try:
         end = time.monotonic() + options.seconds
-        while len(deployment.moved) < options.moves or time.monotonic() < end:
+        while len(deployment.moved) < options.moves or len(deployment.kills) < options.kills or time.monotonic() < end:
             deployment.settle()
             time.sleep(chance.uniform(0.5, 1))
-            (deployment.move if options.moves or chance.random() < 0.4 else deployment.fault)(chance)
+            if options.kills:
+                deployment.kill_primary()
+            elif options.moves or chance.random() < 0.4:
+                deployment.move(chance)
+            else:
+                deployment.fault(chance)
         failovers = deployment.settle()["epoch"] - 1 - len(deployment.moved)
         broken = judge(deployment, deployment.end(), is_planned=options.moves > 0)
         print(f"{failovers} failovers")
