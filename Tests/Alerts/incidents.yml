@@ -1047,18 +1047,18 @@ tests:
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="eu"}', values: '0x2 1x26'}
       - {series: 'holdfast_dead_letters{job="holdfast",instance="r3",region="us"}', values: '0x29'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: 'stale stale stale 1x1 stale 1x12 stale 1x9'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: 'stale stale stale 0x1 stale 0x12 stale 0x9'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: 'stale stale stale 0x1 stale 0x12 stale 0x9'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '1x2 stale 1x3 stale 1x20'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '0x2 stale 0x3 stale 0x20'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x2 stale 0x3 stale 0x20'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '1x1 stale 1x2 stale 1x22'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '0x1 stale 0x2 stale 0x22'}
-      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x1 stale 0x2 stale 0x22'}
-      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '0x2 1x1 0 1x12 0 1x9'}
-      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x2 0 1x3 0 1x20'}
-      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x1 0 1x2 0 1x22'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r1"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r2"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r1",member="r3"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r1"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r2"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r2",member="r3"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r1"}', values: '1x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r2"}', values: '0x29'}
+      - {series: 'holdfast_leader{job="holdfast",instance="r3",member="r3"}', values: '0x29'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r1"}', values: '1x29'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r2"}', values: '1x29'}
+      - {series: 'holdfast_log_reachable{job="holdfast",instance="r3"}', values: '1x29'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="ap"}', values: '0x29'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
       - {series: 'holdfast_needs_resync{job="holdfast",instance="r1",region="us"}', values: '0x29'}
@@ -1086,23 +1086,23 @@ tests:
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
       - {series: 'holdfast_queue_limit_ratio{job="holdfast",instance="r3",region="us"}', values: '0x29'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0.513 0x1 6.87 21.8 37.4 52.4 66.9 83.1 96.7 112 127 142 157 172 187 202 217 232 248 262 277 292 307 322 337 352 367 382 396'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0.513 0x3 1.66 0x7 0.001 0x1 0.044 0x4 0.016 0x5'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="ap"}', values: '0x2 14.6 29.4 44.5 59.4 74.4 89.6 104 119 135 149 165 180 195 209 224 239 254 269 285 300 314 329 345 359 375 389 405'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="eu"}', values: '0x29'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r1",region="us"}', values: '0x29'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0 0.04 0 8.32 23.6 40 52.8 67.6 84 97.1 112 127 143 157 172 187 203 217 232 249 263 277 292 307 322 337 352 367 382 397'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0 0.04 0x2 0.003 0x23'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="ap"}', values: '0x2 14.6 29.6 44.8 59.6 74.7 89.6 104 119 135 149 165 180 195 210 224 239 254 269 285 300 315 330 345 360 375 390 405'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="eu"}', values: '0x29'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r2",region="us"}', values: '0x29'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x2 10.2 24.3 41.3 55.5 68.1 85.2 97.6 112 127 144 157 173 188 204 218 232 250 263 277 292 308 323 337 352 367 383 397'}
-      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x2 0.063 0x25'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="ap"}', values: '0x2 14.6 29.6 44.8 59.6 74.7 89.6 105 119 135 150 165 180 195 210 225 239 254 269 285 300 315 330 345 360 375 390 405'}
+      - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
       - {series: 'holdfast_queue_oldest_seconds{job="holdfast",instance="r3",region="us"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="failed"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="healthy"}', values: '1x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="recovering"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="ap",state="suspect"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="failed"}', values: '0x29'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="healthy"}', values: '1x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="recovering"}', values: '0x29'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="eu",state="suspect"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="failed"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="healthy"}', values: '1x2 0x26'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r1",region="us",state="recovering"}', values: '0x2 1x26'}
@@ -1112,9 +1112,9 @@ tests:
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="recovering"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="ap",state="suspect"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="failed"}', values: '0x29'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="healthy"}', values: '1x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="recovering"}', values: '0x29'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="eu",state="suspect"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="failed"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="healthy"}', values: '1x2 0x26'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r2",region="us",state="recovering"}', values: '0x2 1x26'}
@@ -1124,9 +1124,9 @@ tests:
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="recovering"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="ap",state="suspect"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="failed"}', values: '0x29'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x3 0x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="healthy"}', values: '1x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="recovering"}', values: '0x29'}
-      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x3 1x25'}
+      - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="eu",state="suspect"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="failed"}', values: '0x29'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="healthy"}', values: '1x2 0x26'}
       - {series: 'holdfast_region_state{job="holdfast",instance="r3",region="us",state="recovering"}', values: '0x2 1x26'}
@@ -1140,15 +1140,15 @@ tests:
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="ap"}', values: '0x29'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="eu"}', values: '0x29'}
       - {series: 'holdfast_replay_refused_position{job="holdfast",instance="r3",region="us"}', values: '0x29'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: 'stale stale stale 0.426 0.369 stale 1.4 0.245 0 0.695 0.064 0.663 0.511 0.147 0 0.781 0x1 0.991 stale 0.047 0 0.489 0.48 0 0.694 0 0.32 0 0.384'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: 'stale stale stale 1.09 0 stale 0.696 0 0.097 0.706 0x1 0.029 0.067 0.625 0 0.673 0.523 0 stale 0.016 0.665 0.236 0 0.757 0 1.15 0 0.288 0'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: 'stale stale stale 0 0.381 stale 0 0.393 0.321 0 0.453 0.171 0x1 0.46 0.833 0.311 1.38 0.35 stale 0 0.572 0 0.922 0.914 0.21 0.933 0.531 0.037 0.529'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0.164 0.952 0.54 stale 0.274 1.51 0.376 0.262 stale 0.695 0.705 0 0.446 0.1 0.694 0 0.944 0.425 0 0.488 0x1 0.29 0 0.442 0.694 0.225 0.32 0.795 0.988'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0 0.753 0.434 stale 0 0.127 0x1 stale 0.706 0.641 0.401 0.046 0x1 0.354 0.411 0.948 0.174 0 0.115 0.665 0 0.615 0x4 0.604'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0.135 0x1 stale 0.403 0 0.516 0.394 stale 0x1 0.572 0 1.04 1.15 0.095 0x1 0.524 0.293 0.109 0.572 0.847 0.492 0.284 0.21 1.16 0.531 0.832 0'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0.164 0 stale 0.628 0 0.237 stale 0.262 0x3 0.403 0.165 0.808 0x1 0.425 0 2.48 0 0.479 0.495 0 0.442 0.694 0.681 0.32 0.001 0'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0 0.277 stale 0 1.08 0 stale 0 0.273 0.014 0.974 0.401 0 0.065 0.114 0.354 0.781 0.948 0.174 0 0.115 0.05 0.205 0.615 0x1 0.456 0 0.231 0.846'}
-      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.135 1.08 stale 0.176 0.231 0.112 stale 0.394 0.202 0.478 0.333 0.572 0.093 0x1 0.095 0.37 0 0.524 0.615 0.109 0x1 0.492 0.284 0.21 0 0.531 0 0.242'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r1"}', values: '0.409 0x5 0.793 0x3 0.862 0 0.738 0x5 0.57 0 0.78 0 0.609 0 0.679 0 0.44'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r2"}', values: '0.034 0.023 0.086 0.127 0.099 0.111 0.034 0 0.299 0.276 0.294 0.287 0.148 0.395 0.132 0.305 0.192 0.127 0.098 0.075 0.01 0.578 0.104 0.829 0.055 0.672 0.148 0.768 0.245 0.694'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r1",member="r3"}', values: '0 0.052 0.124 0.189 0.155 0.092 0.013 0.825 0.018 0.015 0.146 0.155 0 0.267 0 0.192x1 0.187 0.172 0.188 0.276 0 0.463 0 0.387 0 0.445 0 0.473 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r1"}', values: '0x6 0.793 0x3 0.862 0 0.738 0x5 0.57 0 0.78 0x2 0.679 0 0.44'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r2"}', values: '0.668 0.023 0.086 0.127 0.099 0.111 0.034 0 0.299 0.276 0.294 0.287 0.148 0.395 0.132 0.305 0.192 0.127 0.098 0.075 0.01 0.578 0.104 0.829 0.055 0.063 0.148 0.768 0.245 0.694'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r2",member="r3"}', values: '0.634 0.052 0.124 0.189 0.155 0.092 0.013 0.825 0.018 0.015 0.146 0.155 0 0.267 0 0.192x1 0.187 0.172 0.188 0.276 0 0.463 0 0.387 0.425 0.445 0 0.473 0'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r1"}', values: '0 0.982 0x4 0.994 0x6 0.715 0 0.892 0x2 0.001 0x4 0.933 0 0.44'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r2"}', values: '0.668 1 0.086 0.127 0.099 0.111 0.034 0.201 0.299 0.276 0.294 0.287 0.306 0.395 0.421 0 0.192 0 0.098 0.075 0.01 0 0.104 0.038 0.055 0.063 0.148 0 0.245 0.694'}
+      - {series: 'holdfast_replica_silent_seconds{job="holdfast",instance="r3",member="r3"}', values: '0.634 0 0.124 0.189 0.155 0.092 0.013 0 0.018 0.015 0.146 0.155 0.158 0.267 0.289 0.907 0.192 0.064 0.172 0.188 0.276 0.492 0.463 0.256 0.387 0.425 0.445 0.254 0.473 0'}
       - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r1"}', values: '0x29'}
       - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r2"}', values: '0x29'}
       - {series: 'holdfast_replica_trim_failing{job="holdfast",instance="r3"}', values: '0x29'}

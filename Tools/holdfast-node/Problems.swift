@@ -168,7 +168,9 @@ extension ClusterStatus {
     private func dead(_ region: Region, _ address: String) -> Problem? {
         guard region.dead > 0 else { return nil }
         return Problem(
-            text: "\(region.region) has \(region.dead) dead letters. They are not sent until you retry them.",
+            text: region.dead == 1
+                ? "\(region.region) has 1 dead letter. It is not sent until you retry it."
+                : "\(region.region) has \(region.dead) dead letters. They are not sent until you retry them.",
             next: "curl \(quoted(address + "/dlq?region=\(region.region)"))"
         )
     }

@@ -16,7 +16,7 @@ function duration(milliseconds) {
   for (const [unit, size] of [["d", 86400000], ["h", 3600000], ["min", 60000]]) {
     if (milliseconds >= 2 * size) return `${Math.floor(milliseconds / size)} ${unit}`;
   }
-  return `${number(Math.max(0, milliseconds) / 1000)} s`;
+  return milliseconds < 1000 ? `${number(Math.max(0, milliseconds))} ms` : `${number(milliseconds / 1000)} s`;
 }
 
 // MARK: Problems
