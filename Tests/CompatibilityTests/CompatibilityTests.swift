@@ -53,10 +53,13 @@ private enum Kept {
         #expect(try fixture.fingerprint() == kept)
     }
 
-    @Test("an old store keeps its lease time, and the closing that was under way") func leases() async throws {
+    @Test("an old store keeps its lease time and its count of closings") func leases() async throws {
         try Fixture(name: "leases").copy(to: path)
         let controller = try await RegionFailoverController.open(at: path)
-        #expect(controller.configuration.leaseMilliseconds == 2000 && controller.closing?.kind == .handover(to: "eu"))
+        // Opening withdraws the handover that was under way, since its caller has ended.
+        #expect(controller.configuration.leaseMilliseconds == 2000 && controller.closing == nil)
+        _ = try await controller.execute(.closing(.handover(to: "ap", withinMilliseconds: 5000, ifEpoch: 1)))
+        #expect(controller.closing?.number == 2)
         await controller.close()
     }
 
