@@ -50,7 +50,7 @@ class Deployment:
         except (HoldfastError, OSError):
             return None
 
-    def wait(self, is_so):
+    def wait(self, is_so, pause=0.1):
         """Readmits regions until the health fulfils a condition, and returns it."""
         end = time.monotonic() + 600
         while time.monotonic() < end:
@@ -61,7 +61,7 @@ class Deployment:
                     self.ask("readmit", region=row["region"], maximumPending=100_000)
             if rows and is_so(health, rows):
                 return health
-            time.sleep(0.1)
+            time.sleep(pause)
         sys.exit(f"The deployment does not recover: {health}")
 
     def settle(self):
@@ -75,12 +75,14 @@ class Deployment:
 
     def kill_primary(self):
         health = self.settle()
-        process, begin = self.processes[health["actingPrimary"]], now()
-        process.kill()
-        process.wait()
+        name = health["actingPrimary"]
+        self.processes[name].kill()
+        self.processes[name].wait()
+        # The sinks work without the region's process, and each delivery is a sign of life. So count from the suspicion.
+        self.wait(lambda _, rows: any(row["region"] == name and row["state"] in ("suspect", "failed") for row in rows), 0.01)
+        self.kills.append((health["epoch"], now()))
         self.wait(lambda later, _: later["epoch"] > health["epoch"])
-        self.kills.append((health["epoch"], begin))
-        self.start(health["actingPrimary"])
+        self.start(name)
 
     def fault(self, chance):
         health = self.settle()
@@ -140,7 +142,7 @@ def judge(deployment, databases, is_planned):
         print(f"planned move: writers waited {statistics.median(waits):.0f} ms in the median, {max(waits)} at most")
     gaps = [first[epoch + 1] - at for epoch, at in deployment.kills if epoch + 1 in first]
     if gaps:
-        print(f"{len(gaps)} primaries killed: the next wrote after {statistics.median(gaps):.0f} ms in the median, {max(gaps)} at most")
+        print(f"{len(gaps)} primaries killed: the next wrote {statistics.median(gaps):.0f} ms after the suspicion in the median, {max(gaps)} at most")
     return broken if everything else ["nothing was written"]
 
 
