@@ -8,9 +8,6 @@ internal import ReplayStore
 /// The first call is sent at once. Calls that arrive meanwhile wait and share a command, because a command with many
 /// writes costs the cluster about as much as one with few. If a command is refused because of the writes of one call,
 /// the other calls still succeed.
-///
-/// The callers of a finished command usually call again at once, so the next command waits for them briefly. Otherwise
-/// the callers would form two groups, and each would wait for the command of the other. A lone caller never waits.
 final class SharedAppends: Sendable {
     /// The parameters that all calls of a command must share.
     struct Target: Hashable, Sendable {
@@ -29,8 +26,6 @@ final class SharedAppends: Sendable {
     ///
     /// On a fast log, more commands would only be smaller, and cost more. Between distant members, they shorten the wait.
     private static let slowNanoseconds: UInt64 = 20_000_000
-    /// The longest wait for answered callers; it also ends after half the time of their command.
-    private static let gatherNanosecondsMax: UInt64 = 5_000_000
     /// The most bytes and writes in a shared command; a larger call is sent alone.
     static let bytesMax = 256 << 10
     static let writesMax = 4096
@@ -42,10 +37,6 @@ final class SharedAppends: Sendable {
         var sentAt: UInt64 = 0
         /// The bytes and the writes of the calls that have come since.
         var arrived = (bytes: 0, writes: 0)
-        /// How many answered callers have not called again, and when the wait for them ends.
-        var expected = (calls: 0, until: UInt64(0))
-        /// Whether a task looks again when that wait ends.
-        var hasTimer = false
     }
 
     private let state = Lock(State())
@@ -62,7 +53,6 @@ final class SharedAppends: Sendable {
                 state.withLock { state in
                     state.waiting.append(call)
                     state.arrived = (state.arrived.bytes + call.bytes, state.arrived.writes + writes.count)
-                    state.expected.calls -= 1
                 }
                 start()
                 if Task.isCancelled { cancel(call) }
@@ -91,37 +81,22 @@ final class SharedAppends: Sendable {
         call.end(.failure(error))
     }
 
-    /// Sends the next waiting calls, unless they are better off waiting for a command under way, or for more calls.
+    /// Sends the next waiting calls, unless they are better off waiting for a command under way.
     private func start() {
         let now = System.monotonicNanoseconds
-        let (calls, pause) = state.withLock { state -> ([SharedAppend], UInt64?) in
-            guard state.underWay < Self.commandsMax, let first = state.waiting.first else { return ([], nil) }
-            if state.arrived.bytes < Self.bytesMax, state.arrived.writes < Self.writesMax {
-                guard state.underWay == 0 || now > state.sentAt + Self.slowNanoseconds else { return ([], nil) }
-                if state.expected.calls > 0, now < state.expected.until {
-                    defer { state.hasTimer = true }
-                    return ([], state.hasTimer ? nil : state.expected.until - now)
-                }
-            }
+        let calls = state.withLock { state -> [SharedAppend] in
+            guard state.underWay < Self.commandsMax, let first = state.waiting.first else { return [] }
+            let isFull = state.arrived.bytes >= Self.bytesMax || state.arrived.writes >= Self.writesMax
+            guard state.underWay == 0 || isFull || now > state.sentAt + Self.slowNanoseconds else { return [] }
             (state.underWay, state.sentAt, state.arrived) = (state.underWay + 1, now, (0, 0))
-            return (state.takeGroup(for: first.target), nil)
-        }
-        if let pause {
-            Task.here {
-                try? await Task.sleep(nanoseconds: pause)
-                self.state.withLock { $0.hasTimer = false }
-                self.start()
-            }
+            return state.takeGroup(for: first.target)
         }
         guard !calls.isEmpty else { return }
         // In a separate task, so that the cancellation of one caller does not cancel the others.
         Task.here {
-            let outcome = await self.outcome(of: calls.flatMap { $0.writes }, calls[0].target)
-            let end = System.monotonicNanoseconds
-            self.state.withLock { state in
-                state.underWay -= 1
-                state.expected = (calls.count, end + min((end - now) / 2, Self.gatherNanosecondsMax))
-            }
+            let outcome = await self.outcome(of: calls.flatMap(\.writes), calls[0].target)
+            self.state.withLock { $0.underWay -= 1 }
+            // The log works on the next command while these callers wake up.
             self.start()
             await self.answer(calls, with: outcome)
         }
