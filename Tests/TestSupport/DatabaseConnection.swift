@@ -44,7 +44,7 @@ package final class DatabaseConnection: Sendable {
             standardInput: File(adopting: dup(input.fileHandleForReading.fileDescriptor), path: "input"),
             standardOutput: File(adopting: dup(output.fileHandleForWriting.fileDescriptor), path: "output")
         )
-        // Otherwise a read would wait for ever after the end of the process.
+        // While our copy of the writing end is open, a read cannot notice that the child has ended.
         try output.fileHandleForWriting.close()
     }
 

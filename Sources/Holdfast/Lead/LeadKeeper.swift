@@ -69,7 +69,7 @@ public final class LeadKeeper: Sendable {
 
     /// The lead by the last answer; nil before the first one.
     ///
-    /// Use it to redirect clients, not to allow a write.
+    /// The value can be outdated. Use it to redirect clients; only `write` decides whether this region may write.
     public var lead: Lead? { state.withLock { $0.answer?.lead } }
 
     /// Runs `body` if this region leads, and no other one can lead for half a lease.

@@ -84,7 +84,7 @@ public final class RegionService: Sendable {
 
     /// The lead by the controller's last answer; nil before the first one.
     ///
-    /// Use it to redirect clients, not to allow a write.
+    /// The value can be outdated. Use it to redirect clients; only `write` decides whether this region may write.
     public var lead: Lead? { keeper.lead }
 
     /// Why saved writes do not reach the queues now; nil while they do.

@@ -90,7 +90,7 @@ extension APIRequest {
     fileprivate var role: Role? {
         switch method {
         // The page's files have no data; it asks for a token itself.
-        case .get, .head: Self.probes.contains(path) || StatusPage.file(path) != nil ? nil : .read
+        case .get, .head: Self.probes.contains(path) || StatusPage.hasFile(path) ? nil : .read
         default: Self.writes.contains(path) ? .write : .operate
         }
     }

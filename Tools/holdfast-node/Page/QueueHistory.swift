@@ -10,7 +10,8 @@ final class QueueHistory: Sendable {
     struct Sample: Sendable {
         /// By a clock that does not jump.
         var milliseconds: Int64
-        var queues: [(region: String, entries: UInt64, oldestMilliseconds: Int64, accepted: UInt64, delivered: UInt64)]
+        var queues:
+            [(region: String, entries: UInt64, oldestMilliseconds: Int64, accepted: UInt64, acknowledged: UInt64)]
     }
 
     private static let (everySeconds, samplesMax) = (10, 360)
@@ -45,8 +46,8 @@ final class QueueHistory: Sendable {
             sample.queues.map { queue in
                 let members: Members = [
                     "region": queue.region, "agoMs": newest.milliseconds - sample.milliseconds,
-                    "entries": queue.entries,
-                    "oldestMs": queue.oldestMilliseconds, "accepted": queue.accepted, "acknowledged": queue.delivered,
+                    "entries": queue.entries, "oldestMs": queue.oldestMilliseconds, "accepted": queue.accepted,
+                    "acknowledged": queue.acknowledged,
                 ]
                 return members.json
             }

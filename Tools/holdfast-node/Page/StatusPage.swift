@@ -17,6 +17,8 @@ enum StatusPage {
         "/page.js": ("javascript", PackageResources.page_js),
     ]
 
+    static func hasFile(_ path: String) -> Bool { files[path] != nil }
+
     /// The answer for one of the page's files; nil for another path.
     static func file(_ path: String) -> Response? {
         guard let (type, bytes) = files[path] else { return nil }
