@@ -184,7 +184,7 @@ private struct ServiceControl: Control {
                 () throws(HoldfastError) in
                 let reader = try StoreReader.open(place.store)
                 codec = reader.codec
-                return try reader.look { (view) throws(HoldfastError) in view.superblock.store }
+                return try reader.superblock().store
             }
             guard let client, let codec else { return nil }
             return Self(codec: codec, path: path, client: client, queue: queue)

@@ -36,6 +36,23 @@ extension StoreReader {
         try look { (view) throws(HoldfastError) in try StoreState(view) }
     }
 
+    func superblock() throws(HoldfastError) -> Superblock { try look { $0.superblock } }
+
+    func regions() throws(HoldfastError) -> [RegionID] {
+        try look { (view) throws(HoldfastError) in try view.regionRows().map(\.0) }
+    }
+
+    /// Reads a region's row, and what `body` needs from the same commit; refuses an unknown region.
+    func look<Value>(
+        at region: RegionID,
+        _ body: (borrowing StoreView, RegionRow) throws(HoldfastError) -> Value
+    ) throws(HoldfastError) -> Value {
+        try look { (view) throws(HoldfastError) in
+            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
+            return try body(view, row)
+        }
+    }
+
     func entries() throws(HoldfastError) -> UInt64 {
         try look { (view) throws(HoldfastError) in try view.regionRows().reduce(into: 0) { $0 &+= $1.1.entries } }
     }

@@ -184,8 +184,7 @@ enum Advice {
 
     /// The names of a store's regions; empty where the store cannot be read.
     static func regions(of path: String) -> [String] {
-        let names = try? StoreReader.open(path).look { (view) throws(HoldfastError) in try view.regionRows().map(\.0) }
-        return (names ?? []).map(\.rawValue)
+        (try? StoreReader.open(path).regions().map(\.rawValue)) ?? []
     }
 
     /// The process that has a store open, as text: its number, its host and its start.

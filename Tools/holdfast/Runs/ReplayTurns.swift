@@ -88,10 +88,7 @@ final class ReplayTurns: ReplayQueues {
     func look() throws(HoldfastError) -> QueueStatistics { try Self.look(at: path, region) }
 
     private static func look(at path: String, _ region: RegionID) throws(HoldfastError) -> QueueStatistics {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in
-            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            return QueueStatistics(region, row)
-        }
+        try StoreReader.open(path).look(at: region) { _, row in QueueStatistics(region, row) }
     }
 
     /// Closes the store at the end of the replay.

@@ -32,7 +32,7 @@ struct Backup: ParsableCommand {
         // Open the source first, so that a missing store creates no directory.
         let reader = try StoreReader.open(argument.store)
         try checkNewDirectory(to)
-        let identity = try reader.look { (view) throws(HoldfastError) in view.superblock.store }
+        let identity = try reader.superblock().store
         if try DirectoryLock.user(of: argument.store) != nil {
             talk(
                 "The store is in use: a read transaction stays open until the copy is written, so the store's file "

@@ -41,8 +41,9 @@ extension DeadLetterQueue {
 
         private func printPlan() throws {
             var found: Set<UInt64> = []
-            let letters = DeadLetterReader(try StoreReader.open(argument.store), region, selection.selection)
-            try letters.forward { found.insert($0.position) }
+            try StoreReader.open(argument.store).eachDeadLetter(region, selection.selection) {
+                found.insert($0.position)
+            }
             try selection.checkFound(found, region, argument.store)
             let ranges = Self.ranges(found)
             // The most ranges that the plan lists; all dead letters are counted.

@@ -25,8 +25,9 @@ extension DeadLetterQueue {
         @OptionGroup var format: FormatOption
 
         func run() throws {
-            let reader = DeadLetterReader(try StoreReader.open(argument.store), region, .positions([position]))
-            guard let letter = try reader.first() else {
+            let reader = try StoreReader.open(argument.store)
+            guard let letter = try reader.deadLetters(region, .positions([position]), from: position).letters.first
+            else {
                 var missing = Selection()
                 missing.positions = [position]
                 return try missing.checkFound([], region, argument.store)

@@ -91,14 +91,14 @@ struct DeadLetterQueue: ParsableCommand {
 
         func print(_ values: ValueForm, _ format: Format) throws {
             let reader = try StoreReader.open(argument.store)
-            let known = try reader.look { (view) throws(HoldfastError) in try view.regionRows().map(\.0) }
+            let known = try reader.regions()
             for region in regions where !known.contains(region) {
                 throw HoldfastError.unknownRegion(region).at(argument.store)
             }
             let printer = ListPrinter(format)
             for region in known where regions.isEmpty || regions.contains(region) {
                 var found: Set<UInt64> = []
-                try DeadLetterReader(reader, region, selection.selection).forward { letter in
+                try reader.eachDeadLetter(region, selection.selection) { letter in
                     if !selection.positions.isEmpty { found.insert(letter.position) }
                     try printer.row(letter.fields(values))
                 }

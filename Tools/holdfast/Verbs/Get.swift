@@ -30,11 +30,9 @@ struct Get: ParsableCommand {
 
     func run() throws {
         let reader = try StoreReader.open(argument.store)
-        let found = try reader.look { (view) throws(HoldfastError) -> (RegionRow, UInt64?)? in
-            guard let row = try view.regionRow(region) else { return nil }
-            return (row, try view.blockBeyond(row))
+        let (row, beyond) = try reader.look(at: region) { (view, row) throws(HoldfastError) in
+            (row, try view.blockBeyond(row))
         }
-        guard let (row, beyond) = found else { throw HoldfastError.unknownRegion(region).at(argument.store) }
         let queue = QueueReader(reader, region, row, beyond: beyond)
         guard position >= queue.head, position < queue.end else {
             if position >= queue.end, let failure = queue.failureBeyond(argument.store) { throw failure }

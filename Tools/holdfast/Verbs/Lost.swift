@@ -38,10 +38,8 @@ struct Lost: ParsableCommand {
             }
             return true
         }
-        if let region, printer.count == 0 {
-            let row = try reader.look { (view) throws(HoldfastError) in try view.regionRow(region) }
-            guard row != nil else { throw HoldfastError.unknownRegion(region).at(argument.store) }
-        }
+        // A removed region can have rows, so a region is unknown only if it has none.
+        if let region, printer.count == 0 { try reader.look(at: region) { _, _ in } }
         try printer.end(empty: "Nothing was lost.")
         if let damaged {
             throw Failure.damaged(

@@ -56,7 +56,7 @@ extension Region {
             let request = ControlMessage("lead", ["after": lead.epoch, "waitMs": waits ? 30_000 : 0])
             let client = try? ControlClient(in: StoreLocation(path.given).socket, within: 1000) {
                 () throws(HoldfastError) in
-                try StoreReader.open(path.store).look { (view) throws(HoldfastError) in view.superblock.store }
+                try StoreReader.open(path.store).superblock().store
             }
             if let next = try? client?.ask(request, within: 40_000).read(Lead.init) { return next }
             if waits { System.sleep(milliseconds: 250) }

@@ -104,9 +104,8 @@ extension Region {
                     return settings
                 }
             } else {
-                settings = try StoreReader.open(argument.store).look { (view) throws(HoldfastError) in
-                    guard try view.regionRow(region) != nil else { throw .unknownRegion(region) }
-                    return try view.replaySettings(region)
+                settings = try StoreReader.open(argument.store).look(at: region) { (view, _) throws(HoldfastError) in
+                    try view.replaySettings(region)
                 }
             }
             try format.forObject.print(settings.fields(region))

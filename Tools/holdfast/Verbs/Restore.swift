@@ -65,7 +65,7 @@ struct Restore: ParsableCommand {
     }
 
     private func printPlan(_ reader: StoreReader) throws {
-        let superblock = try reader.look { (view) throws(HoldfastError) in view.superblock }
+        let superblock = try reader.superblock()
         let (entries, size) = (try reader.entries(), try reader.size())
         try format.forObject.printPlan(
             "write a new store with the backup's \(entries) entries, under a new identity, and verify it",

@@ -22,7 +22,7 @@ struct Upgrade: ParsableCommand {
 
     func run() throws {
         let superblock = try ClosedStore(argument.store, otherwise: ", or see the store's format with 'holdfast info'.")
-            .reader.look { (view) throws(HoldfastError) in view.superblock }
+            .reader.superblock()
         guard superblock.backedUp == nil else { throw HoldfastError.isBackup.at(argument.store) }
         let (version, newest) = (UInt64(superblock.version), UInt64(Superblock.currentVersion))
         try format.forObject.print([
