@@ -111,7 +111,7 @@ extension HoldfastTool {
     }
 
     /// Whether a person reads standard error; under `--format json`, a program reads it, unless it is a terminal.
-    static var takesText: Bool { !wantsJSON || File(adopting: 2, path: "stderr").isTerminal }
+    static var takesText: Bool { !wantsJSON || File.standardError.isTerminal }
 
     /// Prints the error, and ends the process with its exit code or signal.
     static func end(with error: any Error) -> Never {

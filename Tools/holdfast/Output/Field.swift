@@ -141,16 +141,9 @@ extension Format {
     func printPlan(_ plan: String, _ fields: [Field], next: String) throws {
         let members = fields + [Field(json: "next", next)]
         try print([Field("plan", JSON.object(members.members), plan)] + members.map { $0.inJSON(if: false) })
-        try tellUnchanged(next: next)
-    }
-
-    /// Prints the last line below a plan, for a person: nothing was changed, and the command that applies the plan.
-    private func tellUnchanged(next: String) throws {
         let line = printable("Nothing was changed. To apply this plan, run: \(next)")
         if self == .table {
-            let output = Output()
-            try output.line(line)
-            try output.flush()
+            try Output().print([line])
         } else if HoldfastTool.takesText {
             talk("holdfast: \(line)")
         }

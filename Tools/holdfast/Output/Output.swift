@@ -23,17 +23,16 @@ struct FormatOption: ParsableArguments {
     var forList: Format { format ?? (Output.isTerminal ? .table : .jsonl) }
 }
 
+extension File {
+    static let standardOutput = File(adopting: 1, path: "standard output")
+    static let standardError = File(adopting: 2, path: "stderr")
+}
+
 /// Standard output, buffered.
 final class Output {
-    static var isTerminal: Bool { File(adopting: 1, path: "stdout").isTerminal }
+    static var isTerminal: Bool { File.standardOutput.isTerminal }
 
-    /// The size of the terminal; nil where standard output is not a terminal, or its size is unknown.
-    static var terminalSize: TerminalSize? { File(adopting: 1, path: "stdout").terminalSize }
-
-    /// Whether standard error can take a line at once, without waiting for a reader.
-    static var takesTalk: Bool { File(adopting: 2, path: "stderr").takesMore }
-
-    private let file = File(adopting: 1, path: "standard output")
+    private let file = File.standardOutput
     private var buffer: [UInt8] = []
     /// Bytes that were written to standard output.
     private(set) var taken = 0
@@ -55,18 +54,20 @@ final class Output {
 
     func text(_ text: String) { buffer.append(contentsOf: text.utf8) }
 
+    /// Prints lines, and writes them at once.
+    func print(_ lines: [String]) throws {
+        for text in lines { try line(text) }
+        try flush()
+    }
+
     /// Writes the buffer, in one system call if possible.
     func flush() throws {
         guard !buffer.isEmpty else { return }
         defer { buffer.removeAll(keepingCapacity: true) }
-        try write(buffer)
-    }
-
-    private func write(_ bytes: [UInt8]) throws {
         do throws(SystemError) {
             var written = 0
-            while written < bytes.count {
-                let part = try file.writePart(bytes, from: written)
+            while written < buffer.count {
+                let part = try file.writePart(buffer, from: written)
                 (written, taken) = (written + part, taken + part)
             }
         } catch {
@@ -99,7 +100,7 @@ final class Output {
 
 func talk(_ text: String) {
     // An error here cannot be reported anywhere.
-    try? File(adopting: 2, path: "stderr").write(Array((text + "\n").utf8))
+    try? File.standardError.write(Array((text + "\n").utf8))
 }
 
 enum ColorChoice: String, CaseIterable, ExpressibleByArgument, Sendable {
@@ -120,8 +121,6 @@ struct Style {
             case .never: false
             }
     }
-
-    init(isOn: Bool) { self.isOn = isOn }
 
     func bold(_ text: String) -> String { wrap(text, "1") }
     func red(_ text: String) -> String { wrap(text, "31") }

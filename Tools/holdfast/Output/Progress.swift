@@ -4,7 +4,7 @@ import Platform
 struct Progress {
     private let unit: String
     private var total: Int64?
-    private let isWanted = File(adopting: 2, path: "stderr").isTerminal
+    private let isWanted = File.standardError.isTerminal
     private let started = System.monotonicNanoseconds
     private var printed: UInt64 = 0
 
@@ -44,5 +44,5 @@ struct Progress {
 
 /// Replaces the progress line on standard error.
 func drawProgress(_ text: String) {
-    try? File(adopting: 2, path: "stderr").write(Array(("\r\u{1B}[K" + text).utf8))
+    try? File.standardError.write(Array(("\r\u{1B}[K" + text).utf8))
 }

@@ -42,7 +42,7 @@ struct CrashRun {
     private var random: SplitMix64
     private var verifier: CrashVerifier?
     private var finished = ConservationTally(issued: 0)
-    private let isTold = File(adopting: 2, path: "stderr").isTerminal
+    private let isTold = File.standardError.isTerminal
     private var toldAt: Int64 = 0
 
     private(set) var place: Place?

@@ -96,7 +96,7 @@ final class DrainSignals: Sendable {
     /// Reports what happened to the entries, and ends the process.
     private func end(_ number: CInt, _ state: State) -> Never {
         // If standard error is not being read either, let one more signal end the process during the report.
-        if !Output.takesTalk {
+        if !File.standardError.takesMore {
             for signal in Self.names.keys { System.letThrough(signal: signal) }
         }
         HoldfastTool.end(with: interrupted(number, state))

@@ -63,15 +63,13 @@ struct QueueWatch {
     // MARK: Lines
 
     private func list(_ state: inout State) throws {
-        let output = Output()
         var (looks, due) = (0, System.monotonicNanoseconds)
         while true {
             if looks > 0 { look(&state) }
             looks += 1
             if state.hasNews { talk("holdfast: \(printable(state.note ?? "The store can be read again."))") }
             if state.failure == nil, let sight = state.sight {
-                for queue in sight.look.queues { try output.line(line(queue, sight)) }
-                try output.flush()
+                try Output().print(sight.look.queues.map { line($0, sight) })
             }
             if let count, looks >= count { return }
             due = next(due)
@@ -125,7 +123,7 @@ struct QueueWatch {
         func show() throws {
             // Without line wrapping, so that a narrow window cuts the lines off.
             output.text("\u{1B}[H\u{1B}[2J\u{1B}[?7l")
-            try table(state, rows: Output.terminalSize?.rows ?? 24, to: output)
+            try table(state, rows: File.standardOutput.terminalSize?.rows ?? 24, to: output)
             output.text("Press q or Ctrl-C to quit.\u{1B}[?7h")
             try output.flush()
         }

@@ -134,7 +134,7 @@ final class ReplayReceiver: Sendable {
     /// Counts and reports a failure; returns the error for the replay service.
     private func fail(_ batch: ReplayBatch, _ error: any Error, _ milliseconds: UInt64) -> any Error {
         // If standard output is closed, the command may have failed for that reason, not because of a write.
-        if File(adopting: 1, path: "stdout").isReaderGone {
+        if File.standardOutput.isReaderGone {
             state.withLock { $0.isOutputClosed = true }
             return RegionUnavailable(Self.closedText)
         }
@@ -211,7 +211,7 @@ final class ReplayReceiver: Sendable {
         }
         do throws(SystemError) {
             left = try await command.run { [isVerbose, asJSON] bytes in
-                if isVerbose, !asJSON { try? File(adopting: 2, path: "stderr").write(bytes) }
+                if isVerbose, !asJSON { try? File.standardError.write(bytes) }
             }
         } catch {
             throw RegionUnavailable("the command could not be started: \(error.description)", isUnreachable: true)

@@ -58,9 +58,8 @@ struct Check: ParsableCommand {
     }
 
     private func printTable(_ report: StoreCheck.Report) throws {
-        let output = Output()
         if !report.findings.isEmpty {
-            let printer = ListPrinter(.table, to: output)
+            let printer = ListPrinter(.table)
             for finding in Self.firstOfEach(report.findings) { try printer.row(finding.fields) }
             try printer.end(empty: "")
         }
@@ -68,8 +67,7 @@ struct Check: ParsableCommand {
         let verdict = report.isClean ? style.green("clean") : style.red("damaged")
         let read =
             level != .quick ? ", \(report.blocks) blocks and \(report.entries) entries" : " and the ends of the queues"
-        try output.line("\(verdict): \(report.regions) regions\(read) were checked (\(level.rawValue))")
-        try output.flush()
+        try Output().print(["\(verdict): \(report.regions) regions\(read) were checked (\(level.rawValue))"])
     }
 }
 

@@ -136,9 +136,7 @@ struct CrashTest: AsyncParsableCommand {
         let isGood = run.violations.isEmpty
         let format = format.forObject
         if !isGood, format == .table {
-            let (output, style) = (Output(), Style())
-            for violation in run.violations { try output.line(style.red("violation: ") + printable("\(violation)")) }
-            try output.flush()
+            try Output().print(run.violations.map { Style().red("violation: ") + printable("\($0)") })
         }
         let tally = run.tally
         let again = "holdfast crashtest \(Advice.beside(directory, "-again")) --seed \(seed)"

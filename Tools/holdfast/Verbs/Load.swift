@@ -96,9 +96,7 @@ struct Load: ParsableCommand {
                 Field("store", store), Field("storeUUID", identity.description), Field("entries", loader.entries),
             ])
         }
-        let output = Output()
-        try output.line("Loaded \(loader.entries) entries into \(store), with the identity \(identity).")
-        try output.flush()
+        try Output().print(["Loaded \(loader.entries) entries into \(store), with the identity \(identity)."])
     }
 
     private func malformed(_ line: UInt64, _ reason: String) -> Failure {

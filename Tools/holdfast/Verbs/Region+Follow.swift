@@ -32,12 +32,11 @@ extension Region {
 
         func run() async throws {
             var (lead, followed, left) = (try read(), Lead?.none, count ?? .max)
-            let output = Output()
             while true {
                 if lead != followed, await follow(lead) {
                     let isJSON = format.format == .json || format.format == .jsonl
-                    try output.line(isJSON ? lead.members.json.line : "\(lead.region) leads in epoch \(lead.epoch)")
-                    try output.flush()
+                    let line = isJSON ? lead.members.json.line : "\(lead.region) leads in epoch \(lead.epoch)"
+                    try Output().print([line])
                     (followed, left) = (lead, left - 1)
                     if left == 0 { return }
                 }
