@@ -176,7 +176,7 @@ extension QueueStatistics {
             Field(json: "limitBytes", limits.bytesMax).unlessNull,
             Field(json: "limitAgeMs", limits.ageMaxMilliseconds).unlessNull,
             Field(json: "overflow", limits.overflow.name).inJSON(if: hasLimit),
-            Field(json: "sharePercent", limits.sharePercent.map { UInt64($0) }).unlessNull,
+            Field(json: "sharePercent", limits.sharePercent).unlessNull,
             Field(flags: marks(now: now)),
         ]
     }

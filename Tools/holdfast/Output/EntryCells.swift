@@ -14,7 +14,7 @@ extension DeadLetter {
     func fields(_ form: ValueForm) -> [Field] {
         let own = [
             Field("region", region), Field("position", position), Field("cause", cause.rawValue),
-            Field("attempts", UInt64(attempts)), Field("parkedAtMs", parkedAt, as: "parked"),
+            Field("attempts", attempts), Field("parkedAtMs", parkedAt, as: "parked"),
             Field("enqueuedAtMs", enqueuedAt, as: "enqueued"), Field("reason", reason),
         ]
         return own + write.members(form).map { Field(json: $0.0, $0.1) }

@@ -19,23 +19,20 @@ extension String: FieldValue {
 
 extension Bool: FieldValue {}
 
+extension FieldValue where Self: Numeric {
+    static var isNumber: Bool { true }
+}
+
 extension UInt64: FieldValue {
     // A list can have millions of numbers, and an interpolation takes several times as long.
     var text: String { String(self) }
-    static var isNumber: Bool { true }
 }
 
-extension Int64: FieldValue {
-    static var isNumber: Bool { true }
-}
-
-extension Int: FieldValue {
-    static var isNumber: Bool { true }
-}
-
-extension Double: FieldValue {
-    static var isNumber: Bool { true }
-}
+extension UInt8: FieldValue {}
+extension UInt32: FieldValue {}
+extension Int64: FieldValue {}
+extension Int: FieldValue {}
+extension Double: FieldValue {}
 
 extension RegionID: FieldValue {
     var text: String { rawValue }
@@ -111,6 +108,9 @@ struct Field {
         if !isWanted { field.column = nil }
         return field
     }
+
+    /// The same field, left out everywhere unless `isWanted`.
+    func only(if isWanted: Bool) -> Field { inJSON(if: isWanted).inTable(if: isWanted) }
 }
 
 extension [Field] {

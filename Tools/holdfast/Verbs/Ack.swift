@@ -27,12 +27,10 @@ struct Ack: AsyncParsableCommand {
             try await store.execute(.acknowledge(region, through: through, batch: nil, ifEpoch: epoch.ifEpoch))
                 .acknowledged
         }
-        var fields = [
+        let gone = Field("goneBefore", receipt.goneBefore, as: "gone before, not received")
+        try format.forObject.print([
             Field("region", region), Field(json: "through", through), Field("acknowledged", receipt.acknowledged),
-        ]
-        if receipt.goneBefore > 0 {
-            fields.append(Field("goneBefore", receipt.goneBefore, as: "gone before, not received"))
-        }
-        try format.forObject.print(fields + [Field("remaining", receipt.remaining)])
+            gone.only(if: receipt.goneBefore > 0), Field("remaining", receipt.remaining),
+        ])
     }
 }

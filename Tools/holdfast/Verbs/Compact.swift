@@ -76,10 +76,10 @@ struct Compact: ParsableCommand {
         }
         if trainDictionary {
             let trained = report.dictionary.map { "number \($0), \(report.dictionaryBytes) B" }
+            let none = "none: the queued entries are too few or too different for one"
             fields += [
-                Field(json: "dictionary", report.dictionary.map { UInt64($0) }),
+                Field("dictionary", report.dictionary, trained ?? none),
                 Field(json: "dictionaryBytes", report.dictionaryBytes),
-                Field(text: "dictionary", trained ?? "none: the queued entries are too few or too different for one"),
             ]
         }
         try format.forObject.print(fields)

@@ -152,8 +152,7 @@ struct CrashTest: AsyncParsableCommand {
             Field("retried", tally.retried, as: "  dead letters retried"),
             Field("milliseconds", run.milliseconds, as: "time", durationText(run.milliseconds)), Field("seed", seed),
             Field("violations", run.violations.map(\.json), isGood ? "none" : "\(run.violations.count)"),
-            Field("kept", directory, isGood ? directory : run.place?.directory ?? directory)
-                .inJSON(if: !isGood || keep).inTable(if: !isGood || keep),
+            Field("kept", directory, isGood ? directory : run.place?.directory ?? directory).only(if: !isGood || keep),
             Field(text: "repeat", "\(again) --rounds \(max(1, run.rounds)) --keep").inTable(if: !isGood),
         ])
         guard isGood else {

@@ -50,8 +50,7 @@ extension DeadLetterQueue {
             }
             try format.forObject.print([
                 Field("region", region), Field("retried", retried, as: "queued again"),
-                Field("dropped", dropped, as: "dropped, since replaced").inJSON(if: dropReplaced)
-                    .inTable(if: dropReplaced),
+                Field("dropped", dropped, as: "dropped, since replaced").only(if: dropReplaced),
                 Field("dead", left, as: "dead letters left"),
             ])
         }

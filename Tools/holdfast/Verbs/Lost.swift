@@ -53,11 +53,11 @@ struct Lost: ParsableCommand {
     private func fields(_ place: LostKey, _ row: LostRow) -> [Field] {
         let isKept = !row.block.isEmpty
         let fields = [
-            Field("region", place.region), Field("queue", UInt64(place.queue)), Field("first", place.first),
+            Field("region", place.region), Field("queue", place.queue), Field("first", place.first),
             Field("through", place.last), Field("entries", row.entries),
             Field("rawBytes", row.rawBytes, as: "raw", bytesText(row.rawBytes)), Field("reason", row.reason.name),
-            Field("atMs", row.at, as: "recorded"), Field(json: "blockKept", isKept),
-            Field(text: "block", isKept ? values.text(row.block) : "-").inTable(if: values != .none),
+            Field("atMs", row.at, as: "recorded"),
+            Field("blockKept", isKept, as: "block", isKept ? values.text(row.block) : "-").inTable(if: values != .none),
         ]
         return fields + (isKept ? values.members("block", row.block).map { Field(json: $0.0, $0.1) } : [])
     }

@@ -178,7 +178,7 @@ extension Format {
 extension QueueStatistics {
     fileprivate func limitFields(_ now: Timestamp, _ all: [QueueLimits]) -> [Field] {
         let (oldest, age) = (oldestMilliseconds(now: now), limits.ageMaxMilliseconds)
-        let share = limits.sharePercent.map { UInt64($0) }
+        let share = limits.sharePercent
         let unset = decimal(QueueLimits.unsetSharePercent(all))
         return [
             Field("region", region), Field("entries", entries), Field("limitEntries", limits.entriesMax, as: "of"),

@@ -53,19 +53,13 @@ extension FailoverPlan {
 extension FailoverPlan.Region {
     fileprivate func fields(choice: String) -> [Field] {
         [
-            Field(text: "choice", choice, isNumber: true), Field(text: "region", status.region.rawValue),
-            Field(text: "state", status.state.rawValue),
-            Field(text: "silence", durationText(silenceMilliseconds), isNumber: true),
-        ] + missingFields + [Field(flags: (isBehind ? ["behind"] : []) + (pending.needsResync ? ["needsResync"] : []))]
-    }
-
-    /// What the region lacks, as columns of a table.
-    private var missingFields: [Field] {
-        [
-            Field(text: "missing", "\(pending.entries)", isNumber: true),
-            Field(text: "bytes", bytesText(pending.bytes), isNumber: true),
+            Field(text: "choice", choice, isNumber: true), Field("region", status.region),
+            Field("state", status.state.rawValue),
+            Field("silence", silenceMilliseconds, durationText(silenceMilliseconds)), Field("missing", pending.entries),
+            Field("bytes", pending.bytes, bytesText(pending.bytes)),
             Field(text: "oldest", pending.entries > 0 ? durationText(pending.oldestMilliseconds) : "-", isNumber: true),
-            Field(text: "dead", "\(pending.dead)", isNumber: true), Field(text: "lost", "\(lost)", isNumber: true),
+            Field("dead", pending.dead), Field("lost", lost),
+            Field(flags: (isBehind ? ["behind"] : []) + (pending.needsResync ? ["needsResync"] : [])),
         ]
     }
 }

@@ -152,26 +152,17 @@ extension ReplaySettings {
         let (entries, bytes) = (UInt64(batchEntriesMax), UInt64(batchBytesMax))
         let (timeout, attempts) = (Int64(timeoutMilliseconds), attemptsMax.map { UInt64($0) })
         let (base, most) = (Int64(backoffBaseMilliseconds), Int64(backoffMaxMilliseconds))
-        let unlimited = "unlimited"
+        let (rate, bytesRate) = (entriesPerSecondMax, bytesPerSecondMax)
+        func limit(_ text: String?) -> String { text.map { "at most \($0)" } ?? "unlimited" }
+        let unused = attempts == nil ? ", if there were a limit (--attempts-max)" : ""
         return [
             Field("region", region), Field(json: "batchEntries", entries), Field(json: "batchBytes", bytes),
             Field(text: "batch", "at most \(counted(entries, "entry", "entries")), \(bytesText(bytes))"),
-            Field(json: "rate", entriesPerSecondMax.map { UInt64($0) }),
-            Field(text: "entries per second", entriesPerSecondMax.map { "at most \($0)" } ?? unlimited),
-            Field(json: "bytesRate", bytesPerSecondMax),
-            Field(text: "bytes per second", bytesPerSecondMax.map { "at most \(bytesText($0))" } ?? unlimited),
+            Field("rate", rate, as: "entries per second", limit(rate?.text)),
+            Field("bytesRate", bytesRate, as: "bytes per second", limit(bytesRate.map(bytesText))),
             Field("timeoutMs", timeout, as: "timeout per send", durationText(timeout)),
-            Field(json: "attemptsMax", attempts),
-            Field(
-                text: "attempts per entry",
-                attempts.map { "at most \(counted($0, "time"))" } ?? "unlimited"
-            ),
-            Field(json: "exhausted", exhaustion.name),
-            Field(
-                text: "after the last attempt",
-                attempts == nil
-                    ? "\(refused), if there were a limit (--attempts-max)" : refused
-            ),
+            Field("attemptsMax", attempts, as: "attempts per entry", limit(attempts.map { counted($0, "time") })),
+            Field("exhausted", exhaustion.name, as: "after the last attempt", refused + unused),
             Field(json: "backoffBaseMs", base), Field(json: "backoffMaxMs", most),
             Field(text: "wait after a failure", "up to \(durationText(base)), doubling up to \(durationText(most))"),
         ]
