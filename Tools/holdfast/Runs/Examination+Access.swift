@@ -30,8 +30,10 @@ private struct StoreFile {
 extension Examination {
     /// The files that a process needs in order to use the store.
     private var files: [StoreFile] {
-        let names = (try? FileSystem.names(in: store)) ?? ["data.mdb", "lock.mdb", "LOCK", "reserve"]
-        let own = names.filter { ["data.mdb", "lock.mdb", "LOCK", "reserve"].contains($0) || $0.hasPrefix("journal.") }
+        let fixed = ["data.mdb", "lock.mdb", "LOCK", "reserve"]
+        let own = ((try? FileSystem.names(in: store)) ?? fixed).filter {
+            fixed.contains($0) || $0.hasPrefix("journal.")
+        }
         return own.compactMap { StoreFile("\(store)/\($0)", $0) }
     }
 

@@ -10,18 +10,20 @@ extension Examination {
         let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
         for (status, queue) in state.regions {
             let before = results.count
-            lookAtLosses(status, queue, state)
+            lookAtLosses(queue, state)
             lookAtDelivery(queue, state, isStanding: standing.contains(queue.region))
-            lookAtLimits(queue, state)
+            lookAtLimits(queue)
             if queue.region == longest?.region, queue.storedBytes > 0 { adviseRoom(queue, state) }
             lookAtRole(status, queue, state)
             guard results.count == before else { continue }
             let queued = counted(queue.entries, "entry", "entries")
-            note(.ok, check(queue), "\(status.role.rawValue), \(status.state.rawValue), \(queued) queued.")
+            note(.ok, "region \(queue.region)", "\(status.role.rawValue), \(status.state.rawValue), \(queued) queued.")
         }
     }
 
-    private func check(_ queue: QueueStatistics) -> String { "region \(queue.region)" }
+    private mutating func warn(_ queue: QueueStatistics, _ message: String, _ action: String) {
+        note(.warn, "region \(queue.region)", message, action)
+    }
 
     /// Says how to make a change, which depends on who can change the store now.
     ///
@@ -38,42 +40,41 @@ extension Examination {
         return "Run this, and restart the process that has the store open meanwhile: \(command) --wait 1h"
     }
 
-    private mutating func lookAtLosses(_ status: RegionStatus, _ queue: QueueStatistics, _ state: StoreState) {
-        let (check, rest) = (check(queue), "\(shellQuoted(store)) --region \(queue.region)")
+    private mutating func lookAtLosses(_ queue: QueueStatistics, _ state: StoreState) {
+        let rest = "\(shellQuoted(store)) --region \(queue.region)"
         if queue.needsResync {
             let message = "Writes for this region are missing, so replay alone cannot bring it up to date."
             let action = advice("region clear-resync", "\(queue.region)", state)
-            note(.warn, check, message, "First copy the data to it. \(action)")
+            warn(queue, message, "First copy the data to it. \(action)")
         }
         let gone = [
             ("dropped (by a limit, or discarded dead letters)", queue.dropped), ("lost to damage", queue.lost),
         ].filter { $0.1 > 0 }.map { "\($0.1) \($0.0)" }
         if !gone.isEmpty {
-            note(.warn, check, "Entries that this region never received: \(gone.text).", "Run: holdfast lost \(rest)")
+            warn(queue, "Entries that this region never received: \(gone.text).", "Run: holdfast lost \(rest)")
         }
         if queue.dead > 0 {
             let message = "This region has \(counted(queue.dead, "dead letter")): writes that it refused."
-            note(.warn, check, message, "Run: holdfast dlq list \(rest)")
+            warn(queue, message, "Run: holdfast dlq list \(rest)")
         }
     }
 
-    private mutating func lookAtLimits(_ queue: QueueStatistics, _ state: StoreState) {
+    private mutating func lookAtLimits(_ queue: QueueStatistics) {
         let action = "Replay and acknowledge."
         if let limit = queue.limits.entriesMax, queue.entries >= limit - limit / 10 {
-            note(.warn, check(queue), "Its queue has \(queue.entries) of at most \(limit) entries.", action)
+            warn(queue, "Its queue has \(queue.entries) of at most \(limit) entries.", action)
         }
         if let limit = queue.limits.bytesMax, queue.storedBytes >= limit - limit / 10 {
             let message = "Its queue has \(bytesText(queue.storedBytes)) of at most \(bytesText(limit))."
-            note(.warn, check(queue), message, action)
+            warn(queue, message, action)
         }
     }
 
     /// Says how to make room on a full disk by giving up half of the longest queue.
     private mutating func adviseRoom(_ queue: QueueStatistics, _ state: StoreState) {
         let change = "\(queue.region) --bytes \(queue.storedBytes / 2) --overflow dropOldest"
-        note(
-            .warn,
-            check(queue),
+        warn(
+            queue,
             "Its queue takes \(bytesText(queue.storedBytes)) of the full disk.",
             "If the region can get its data by other means, give up the oldest writes. "
                 + advice("region limits", change, state)
@@ -101,31 +102,28 @@ extension Examination {
             let why = queue.pauseReason.isEmpty ? "" : " (\(queue.pauseReason))"
             let until = queue.pausedUntil.map { " until \($0.text)" } ?? ""
             let message = "Replay to this region is paused\(until)\(why)."
-            return note(.warn, check(queue), message, advice("region resume", "\(queue.region)", state))
+            return warn(queue, message, advice("region resume", "\(queue.region)", state))
         }
         guard isStanding else { return }
         let waiting = counted(queue.entries, "entry waits", "entries wait")
         if queue.attempts > 0 {
             let times = counted(UInt64(queue.attempts), "time")
-            note(
-                .warn,
-                check(queue),
+            warn(
+                queue,
                 "The region has refused the write at position \(queue.headPosition) \(times), and \(waiting).",
                 "The log of the sending process has the region's answer. Mend the receiver, or set refused writes aside. "
                     + advice("region replay", "\(queue.region) --attempts-max 5 --exhausted park", state)
             )
         } else if holder == nil {
-            note(
-                .warn,
-                check(queue),
+            warn(
+                queue,
                 "\(waiting), and no process has the store open to send them.",
                 "Start the service that sends them, or send them with 'holdfast replay'."
             )
         } else {
             let age = durationText(queue.oldestMilliseconds(at: state.now))
-            note(
-                .warn,
-                check(queue),
+            warn(
+                queue,
                 "\(waiting), the oldest for \(age), and none has left the queue within a second.",
                 "The region is away, or the process that has the store open does not send this queue: its log says "
                     + "which. Run: holdfast queues \(shellQuoted(store)) --watch"
@@ -140,13 +138,12 @@ extension Examination {
         let message = "This region is \(status.role.rawValue) and \(status.state.rawValue)"
         guard status.awaitsReadmission else {
             let action = advice("region heartbeat", "\(status.region)", state)
-            return note(.warn, check(queue), "\(message).", "Wait until the region is reachable. \(action)")
+            return warn(queue, "\(message).", "Wait until the region is reachable. \(action)")
         }
         let most = FailoverMachine.advisedMaximumPending(queue.entries)
         let pending = queue.entries > 0 ? " --maximum-pending \(most)" : ""
-        note(
-            .warn,
-            check(queue),
+        warn(
+            queue,
             "\(message): it cannot lead until it is readmitted. "
                 + "\(counted(queue.entries, "write is", "writes are")) still on the way to it.",
             advice("region readmit", "\(status.region)\(pending)", state)

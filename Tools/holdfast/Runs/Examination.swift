@@ -27,8 +27,6 @@ struct Examination {
     private static let freeBytesLow: UInt64 = 256 << 20
     private static let freeBytesNone: UInt64 = 4 << 20
 
-    init(store: String) { self.store = store }
-
     mutating func note(
         _ verdict: Verdict,
         _ check: String,
@@ -83,6 +81,36 @@ struct Examination {
                 let action = "Move it away; the file is created again when the store is opened."
                 note(verdict, "files", "'\(file)' is a directory, so \(effect).", action)
             }
+        }
+    }
+
+    private mutating func lookAtFileSystem() {
+        func report(_ verdict: Verdict, _ message: String, _ action: String? = nil) {
+            note(verdict, "file system", message, action)
+        }
+        let kind = try? FileSystem.kind(at: store)
+        switch kind {
+        case .local: report(.ok, "A local disk.")
+        case .overlay(let name):
+            report(
+                .warn,
+                "The store is on \(name).",
+                "Move it to a separate volume, so that it survives the container."
+            )
+        case .program(let name):
+            let action = "Keep it there only if the underlying disk is local to this machine."
+            report(.warn, "The store is on a FUSE file system (\(name)).", action)
+        case .network(let name):
+            let action = "Move it to a local disk." + (kind?.trustAdvice ?? "")
+            report(.fail, "The store is on \(name), where file locks are not reliable.", action)
+        case nil: report(.warn, "Its type is unknown.")
+        }
+        if FileSystem.isReadOnly(at: store) {
+            report(
+                .warn,
+                "It is mounted read-only: the store can be read, but not written through this path.",
+                "If that is not intended, check the disk for errors ('dmesg'), then mount it for writing."
+            )
         }
     }
 
