@@ -4,7 +4,6 @@ import StoreTools
 
 /// A store that no process can open for writing while this value exists.
 struct ClosedStore {
-    let path: String
     let reader: StoreReader
     private let lock: DirectoryLock?
 
@@ -14,19 +13,19 @@ struct ClosedStore {
     ///
     /// `otherwise`: What else the caller can do while a process has the store open; the text follows "Stop it" in the
     /// message.
-    init(_ path: String, otherwise: String = ".") throws {
+    init(_ path: String, otherwise: String) throws {
         // The reader is opened first, so that a directory without a store gets the right error, and no LOCK file.
-        let reader = try StoreReader.open(path)
-        (self.path, self.reader, self.lock) = (path, reader, try Self.lock(path, otherwise: otherwise))
+        reader = try StoreReader.open(path)
+        lock = try Self.lock(path, otherwise: otherwise)
     }
 
     /// Keeps writers out of the store at `path` while the returned lock exists; nil where no process can write the
     /// store.
-    static func lock(_ path: String, otherwise: String = ".") throws -> DirectoryLock? {
+    static func lock(_ path: String, otherwise: String) throws -> DirectoryLock? {
+        let data = path + "/" + DataFile.name
         // A directory without a store gets no LOCK.
-        guard FileSystem.exists(path + "/" + DataFile.name) else { return nil }
+        guard FileSystem.exists(data) else { return nil }
         do {
-            let data = path + "/" + DataFile.name
             switch try DirectoryLock.attemptShared(path, beside: data, WaitOption.patience(with: path)) {
             case .held(let lock): return lock
             case nil: return nil
@@ -50,6 +49,6 @@ struct ClosedStore {
         throw HoldfastError(
             code: .damaged,
             message: "The store failed its check, so no result was printed: \(finding.message)"
-        ).at(path)
+        ).at(reader.path)
     }
 }

@@ -26,7 +26,7 @@ struct TypedTime: Sendable, Hashable {
     /// Parses `text`; throws a `ValidationError` that says what to write instead.
     init(_ text: String) throws {
         self.text = text
-        if let length = LengthOfTime(argument: text), text.last?.isNumber == false {
+        if let length = LengthOfTime(argument: text) {
             meaning = .distance(Int64(clamping: length.milliseconds))
         } else if let number = Int64(text) {
             if let date = Self.dateWithoutDashes(text) {

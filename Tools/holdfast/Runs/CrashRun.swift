@@ -20,18 +20,6 @@ struct CrashRun {
         init(_ directory: String) { self.directory = directory }
 
         var isMade: Bool { FileSystem.exists(journal) || FileSystem.exists(output) }
-
-        func workload(seed: UInt64, life: UInt64, empties: Bool) -> CrashWorkload {
-            let operations = empties ? 0 : 400
-            return CrashWorkload(
-                store: store,
-                journal: journal,
-                seed: seed,
-                life: life,
-                operations: operations,
-                empties: empties
-            )
-        }
     }
 
     private let directory: String
@@ -45,12 +33,10 @@ struct CrashRun {
     private let isTold = File.standardError.isTerminal
     private var toldAt: Int64 = 0
 
-    private(set) var place: Place?
     private(set) var made: [Place] = []
     private(set) var rounds: UInt64 = 0
     private(set) var kills: UInt64 = 0
     private(set) var killsBeforeWork: UInt64 = 0
-    private(set) var stores: UInt64 = 0
     private(set) var violations: [ConservationViolation] = []
 
     /// The number of rounds before a new store is created.
@@ -64,6 +50,10 @@ struct CrashRun {
         random = SplitMix64(seed: seed)
     }
 
+    /// The place of the current store.
+    var place: Place? { made.last }
+    var stores: UInt64 { UInt64(made.count) }
+
     /// The counts over all stores.
     var tally: ConservationTally {
         var tally = finished
@@ -75,13 +65,13 @@ struct CrashRun {
 
     /// Runs rounds until the end is reached, a signal arrives, or a store violates a guarantee.
     mutating func run(_ isInterrupted: () -> Bool) throws {
+        defer { if toldAt > 0 { drawProgress("") } }
         while violations.isEmpty, !isInterrupted(), !isOver {
             if rounds.isMultiple(of: Self.roundsPerStore) { try begin() }
             try round()
             tell()
         }
         if violations.isEmpty { try finishStore() }
-        endProgress()
     }
 
     private var isOver: Bool {
@@ -93,11 +83,9 @@ struct CrashRun {
     private mutating func begin() throws {
         try finishStore()
         guard violations.isEmpty else { return }
-        stores += 1
-        let fresh = Place("\(directory)/\(stores)")
+        let fresh = Place("\(directory)/\(stores + 1)")
         try FileSystem.makeDirectory(fresh.directory)
         made.append(fresh)
-        place = fresh
         verifier = CrashVerifier(store: fresh.store, journal: fresh.journal, seed: seed &+ stores)
     }
 
@@ -196,10 +184,6 @@ struct CrashRun {
         if let least = left.min() { text += ", \(durationText(max(0, least))) left" }
         drawProgress(text)
     }
-
-    func endProgress() {
-        if toldAt > 0 { drawProgress("") }
-    }
 }
 
 // MARK: A full disk, which is not a violation
@@ -213,8 +197,8 @@ extension CrashRun {
         let isSaid = ["disk is full", "No space left", "quota exceeded"].contains { said.contains($0) }
         let free = (try? FileSystem.freeBytes(at: directory)) ?? .max
         guard isSaid || free < 1 << 20 else { return nil }
-        let line = said.split(separator: "\n").first.map(String.init) ?? "a worker process failed"
-        return printable(line.trimmingPrefix("holdfast: ").trimmingSuffix("."))
+        let line = (said.split(separator: "\n").first ?? "a worker process failed").trimmingPrefix("holdfast: ")
+        return printable(String(line.hasSuffix(".") ? line.dropLast() : line))
     }
 
     /// The reason, if a full disk ended the run; nil for other errors.
@@ -235,10 +219,4 @@ extension CrashRun {
 
     /// The space that a run needs, more than its stores have taken in practice.
     private static let mebibytes: UInt64 = 256
-}
-
-extension Substring {
-    fileprivate func trimmingSuffix(_ suffix: String) -> String {
-        String(hasSuffix(suffix) ? dropLast(suffix.count) : self)
-    }
 }

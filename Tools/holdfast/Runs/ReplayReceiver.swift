@@ -71,8 +71,6 @@ final class ReplayReceiver: Sendable {
     private let isVerbose: Bool
     /// Whether reports are JSON, one object per line.
     private let asJSON: Bool
-    /// The number of queued entries at the start.
-    private let total: UInt64
     private let environment = ProcessInfo.processInfo.environment
     private let state: Lock<State>
     /// Whether a command is running.
@@ -87,9 +85,9 @@ final class ReplayReceiver: Sendable {
     ) {
         self.transport = transport
         self.turns = turns
-        (region, total) = (before.region, before.entries)
+        region = before.region
         (self.isVerbose, self.asJSON) = (isVerbose, asJSON)
-        state = Lock(State(progress: isVerbose ? nil : Progress("entries", total: Int64(clamping: total))))
+        state = Lock(State(progress: isVerbose ? nil : Progress("entries", total: Int64(clamping: before.entries))))
     }
 
     var tally: Tally { state.withLock(\.tally) }
@@ -122,11 +120,7 @@ final class ReplayReceiver: Sendable {
             state.tally.received += 1
             state.entries += UInt64(batch.entries.count)
             state.failuresInRow = 0
-            state.progress?.noteStep(
-                state.entries,
-                done: Int64(clamping: state.entries),
-                of: Int64(clamping: total)
-            )
+            state.progress?.noteStep(state.entries, done: Int64(clamping: state.entries))
         }
         if isVerbose { tell(batch, "received", milliseconds()) }
     }

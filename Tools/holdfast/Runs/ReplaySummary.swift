@@ -11,19 +11,14 @@ struct ReplaySummary: Sendable {
         var isDamage: Bool { reason == .damaged || reason == .missing }
     }
 
-    private let before: QueueStatistics
-    private let after: QueueStatistics
-    private let tally: ReplayReceiver.Tally
-    private let redelivered: UInt64
-    private var gone: [Gone] = []
+    let before: QueueStatistics
+    let after: QueueStatistics
+    let tally: ReplayReceiver.Tally
+    let redelivered: UInt64
+    private(set) var gone: [Gone] = []
 
     /// The most ranges that the summary lists; all entries are counted.
     private static let rangesNamed = 1000
-
-    init(_ before: QueueStatistics, _ after: QueueStatistics, _ tally: ReplayReceiver.Tally, redelivered: UInt64) {
-        (self.before, self.after) = (before, after)
-        (self.tally, self.redelivered) = (tally, redelivered)
-    }
 
     private func grown(_ counter: (QueueStatistics) -> UInt64) -> UInt64 {
         let (old, new) = (counter(before), counter(after))
@@ -74,7 +69,7 @@ struct ReplaySummary: Sendable {
     var sentences: String {
         var text = "Region \(region) has received \(counted(received, "entry", "entries")) in "
         text += "\(counted(tally.received, "batch", "batches")); "
-        text += left == 0 ? "the queue is empty." : left == 1 ? "1 entry is left." : "\(left) entries are left."
+        text += left == 0 ? "the queue is empty." : "\(counted(left, "entry is", "entries are")) left."
         if tally.refused > 0 { text += " Refused: \(counted(tally.refused, "batch", "batches"))." }
         if tally.unavailable > 0 { text += " Could not be reached: \(counted(tally.unavailable, "time"))." }
         if let failure = tally.lastFailure { text += " The last failure: \(failure.text)." }

@@ -97,7 +97,7 @@ final class ScenarioRun {
             do throws(FailoverError) {
                 regions.append(try RegionID(name))
             } catch {
-                throw Refusal(badName: name, field: "regions", error.message)
+                throw Refusal(badName: name, error.message)
             }
         }
         var stranger: NamedRegion?
@@ -190,14 +190,10 @@ struct NamedRegion {
 
     init(_ name: String, outside regions: [RegionID]) {
         self.name = name
-        if let id = RegionID(utf8: name.utf8) {
-            self.id = id
-            isName = true
-            return
-        }
-        isName = false
-        let strangers = (0...regions.count).compactMap { RegionID(utf8: "stranger-\($0)".utf8) }
-        id = strangers.first { !regions.contains($0) } ?? "stranger"
+        let valid = RegionID(utf8: name.utf8)
+        let strangers = (0...regions.count).lazy.compactMap { RegionID(utf8: "stranger-\($0)".utf8) }
+        id = valid ?? strangers.first { !regions.contains($0) } ?? "stranger"
+        isName = valid != nil
     }
 }
 
@@ -223,8 +219,7 @@ struct Refusal: Error {
             json = refusal.json
             return
         }
-        let field = error.field.map { [("field", $0.json)] } ?? []
-        json = Self.json(error.code, region: stranger.name, Self.noName, field)
+        json = Self.json(error.code, region: stranger.name, Self.noName, field: error.field)
     }
 
     init(staleEpoch given: UInt64, current: UInt64) {
@@ -237,18 +232,16 @@ struct Refusal: Error {
         json = error.json
     }
 
-    init(badName name: String, field: String, _ message: String) {
-        json = Self.json(.invalidConfiguration, region: name, message, [("field", field.json)])
+    /// The refusal of an invalid name in `regions`.
+    init(badName name: String, _ message: String) {
+        json = Self.json(.invalidConfiguration, region: name, message, field: "regions")
     }
 
-    private static func json(
-        _ code: HoldfastError.Code,
-        region: String,
-        _ message: String,
-        _ more: [(String, JSON)]
-    ) -> JSON {
-        let members = [("code", code.description.json), ("region", region.json), ("message", message.json)]
-        return .object([("error", .object(members + more))])
+    private static func json(_ code: HoldfastError.Code, region: String, _ message: String, field: String?) -> JSON {
+        let members = JSON.members([
+            "code": code.description.json, "region": region.json, "message": message.json, "field": field?.json,
+        ])
+        return .object([("error", .object(members))])
     }
 
     private static let noName =

@@ -54,9 +54,13 @@ struct CrashTest: AsyncParsableCommand {
 
     func run() async throws {
         if let workerLife {
-            return try await CrashRun.Place(directory).workload(
+            let place = CrashRun.Place(directory)
+            return try await CrashWorkload(
+                store: place.store,
+                journal: place.journal,
                 seed: seed ?? 0,
                 life: workerLife,
+                operations: workerEmpties ? 0 : 400,
                 empties: workerEmpties
             ).run()
         }
@@ -76,7 +80,6 @@ struct CrashTest: AsyncParsableCommand {
         do {
             try run.run { isInterrupted.withLock { $0 } }
         } catch {
-            run.endProgress()
             guard let reason = CrashRun.fullDisk(error) else { throw error }
             // A store cut off by a full disk has no use, and takes up space.
             if !keep { remove(run, isNew) }

@@ -127,7 +127,8 @@ struct Replay: AsyncParsableCommand {
         let run = ReplayRun(turns, receiver, once: once, giveUpAfterMilliseconds: giveUpAfter?.milliseconds)
         ServiceManager.reportReady()
         let end = try await run.send(signals)
-        return (end, ReplaySummary(before, try turns.look(), receiver.tally, redelivered: run.redelivered))
+        let after = try turns.look()
+        return (end, ReplaySummary(before: before, after: after, tally: receiver.tally, redelivered: run.redelivered))
     }
 
     /// Reports the outcome; throws if the replay has failed.
