@@ -16,9 +16,9 @@ struct SkippedObjects {
 
     /// Saves the texts to the file at `path`, if given; throws if the file is not empty.
     init(savingTo path: String?) throws {
-        rejected = try path.map { path in try Self.saving { () throws(SystemError) in try File(appendingTo: path) } }
+        rejected = try path.map { path in try Self.saving { try File(appendingTo: path) } }
         guard let path, let rejected else { return }
-        let size = try Self.saving { () throws(SystemError) in try rejected.size() }
+        let size = try Self.saving { try rejected.size() }
         guard size == 0 else {
             throw Failure(
                 .alreadyExists,
@@ -28,10 +28,10 @@ struct SkippedObjects {
         }
     }
 
-    private static func saving<Value>(_ body: () throws(SystemError) -> Value) throws(Failure) -> Value {
-        do throws(SystemError) {
+    private static func saving<Value>(_ body: () throws -> Value) throws -> Value {
+        do {
             return try body()
-        } catch {
+        } catch let error as SystemError {
             throw Failure(.ioFailed, "Skipped lines cannot be saved to the --rejected file: \(error.description).")
         }
     }
@@ -40,7 +40,7 @@ struct SkippedObjects {
         if let rejected, !object.text.isEmpty {
             // Write it in one system call, because the process can end at any time.
             let text = Array(object.text) + (object.hasRest ? [] : [UInt8(ascii: "\n")])
-            try Self.saving { () throws(SystemError) in try rejected.write(text) }
+            try Self.saving { try rejected.write(text) }
         }
         guard !object.isRest else { return }
         count += 1
@@ -67,7 +67,7 @@ struct SkippedObjects {
     /// Reports how many lines were skipped, and returns when their texts are on the disk.
     mutating func end() throws {
         tell()
-        try Self.saving { () throws(SystemError) in _ = try rejected?.syncWhereDisk() }
+        try Self.saving { _ = try rejected?.syncWhereDisk() }
         guard count > 0 else { return }
         talk("holdfast: \(counted(count, "malformed line was", "malformed lines were")) skipped.")
     }

@@ -101,8 +101,7 @@ struct AppendCall: Sendable {
                 receipts.count == regions.count
             else { throw FailoverOutcome.wrong }
             return (receipts, printsAcks ? try !print(receipts, through: batch.new.isEmpty ? nil : places.last) : false)
-        } catch let error as Failure {
-            var failure = error
+        } catch var failure as Failure {
             if let first = places.first, let last = places.last {
                 let those = first == last ? "\(first.name) is" : "\(Self.range(first, last)) are"
                 failure.message += " \(those) queued nevertheless\(first.line > 1 ? ", as are all lines before" : "")."
@@ -158,13 +157,13 @@ struct AppendCall: Sendable {
     private func print(_ receipts: [AppendReceipt], through last: InputPlace?) throws -> Bool {
         let output = Output()
         for receipt in receipts {
-            let members = [
-                ("region", receipt.region.json), ("first", receipt.first.json), ("through", receipt.through.json),
-                ("accepted", receipt.accepted.json), ("duplicates", receipt.duplicates.count.json),
-            ]
-            let dropped = receipt.dropped > 0 ? [("dropped", receipt.dropped.json)] : []
-            let line = last.map { [("line", $0.line.json)] + ($0.object.map { [("object", $0.json)] } ?? []) } ?? []
-            try output.line(.object(members + dropped + line))
+            let members = JSON.members([
+                "region": receipt.region.json, "first": receipt.first.json, "through": receipt.through.json,
+                "accepted": receipt.accepted.json, "duplicates": receipt.duplicates.count.json,
+                "dropped": receipt.dropped > 0 ? receipt.dropped.json : nil, "line": last?.line.json,
+                "object": last?.object?.json,
+            ])
+            try output.line(.object(members))
         }
         do {
             try output.flush()

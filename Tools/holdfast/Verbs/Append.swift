@@ -84,14 +84,10 @@ struct Append: AsyncParsableCommand {
         }
     }
 
-    private struct Outcome {
-        var read: UInt64 = 0
-        var malformed: UInt64 = 0
-        var totals: [AppendCommits.Total] = []
-    }
+    private typealias Outcome = (read: UInt64, malformed: UInt64, totals: [AppendCommits.Total])
 
     private func append(_ source: inout ObjectReader, _ store: StoreAccess) async throws -> Outcome {
-        var outcome = Outcome()
+        var read: UInt64 = 0
         var progress = Progress("writes", total: source.size)
         var skipped = try SkippedObjects(savingTo: rejected)
         var units = TimestampUnits()
@@ -106,8 +102,8 @@ struct Append: AsyncParsableCommand {
                 // The size of a call is limited in bytes too, so a batch with large values has fewer writes.
                 if commits.bytes + write.rawBytes > StoreLimits.callBytesMax { try await commits.submit() }
                 commits.add(write, object.place())
-                outcome.read += 1
-                progress.note(outcome.read, done: source.bytesRead)
+                read += 1
+                progress.note(read, done: source.bytesRead)
                 guard commits.count == batch else { continue }
                 skipped.tell()
                 try await commits.submit()
@@ -123,9 +119,7 @@ struct Append: AsyncParsableCommand {
         }
         progress.end()
         try skipped.end()
-        outcome.malformed = skipped.count
-        outcome.totals = commits.totals
-        return outcome
+        return (read, skipped.count, commits.totals)
     }
 
     /// Parses an object; returns nil for a malformed one that is skipped.
