@@ -84,12 +84,23 @@ struct Field {
 
     /// Makes a field for a result such as `ok` or `fail`, which a table shows in colour.
     init(verdict name: String, _ verdict: String) {
-        (self.name, json, column, text) = (name, verdict.json, .verdict(name), verdict)
+        self.init(name, verdict)
+        column?.paint = { style, cell, padded in
+            switch cell {
+            case "ok": style.green(padded)
+            case "fail", "error": style.red(padded)
+            default: style.yellow(padded)
+            }
+        }
     }
 
     /// Makes a field for the labels of problems, which only tables have.
     init(flags: [String]) {
-        (json, column, text) = (.null, .flags("flags"), flags.isEmpty ? "-" : flags.joined(separator: ","))
+        self.init(text: "flags", flags.isEmpty ? "-" : flags.joined(separator: ","))
+        // No yellow, because it is unreadable on a light background.
+        column?.paint = { style, cell, padded in
+            cell == "-" ? padded : cell.contains("esync") ? style.red(padded) : style.magenta(padded)
+        }
     }
 
     /// The same field, left out of JSON unless `isWanted`.

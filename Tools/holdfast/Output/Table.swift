@@ -8,23 +8,6 @@ struct Column {
     var isNumber = false
     /// Colours a cell; gets its text, and the same text with padding.
     var paint: (@Sendable (Style, _ cell: String, _ padded: String) -> String)?
-
-    static func verdict(_ title: String) -> Self {
-        Self(title: title) { style, cell, padded in
-            switch cell {
-            case "ok": style.green(padded)
-            case "fail", "error": style.red(padded)
-            default: style.yellow(padded)
-            }
-        }
-    }
-    /// A column with labels for problems, or `-` for none.
-    static func flags(_ title: String) -> Self {
-        Self(title: title) { style, cell, padded in
-            // No yellow, because it is unreadable on a light background.
-            cell == "-" ? padded : cell.contains("esync") ? style.red(padded) : style.magenta(padded)
-        }
-    }
 }
 
 /// Prints a list in the chosen format, row by row; for a table, only the first rows are kept in memory, to compute the

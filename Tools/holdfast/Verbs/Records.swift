@@ -77,7 +77,7 @@ struct Records: ParsableCommand {
         for (region, row, beyond) in rows where regions.isEmpty || regions.contains(region) {
             guard left > 0 else { break }
             let queue = QueueReader(reader, region, row, beyond: beyond)
-            if let failure = queue.failureBeyond(argument.store) { damaged.beyond = damaged.beyond ?? failure }
+            damaged.beyond = damaged.beyond ?? queue.failureBeyond(argument.store)
             guard let range = range(queue) else { continue }
             func list(_ block: QueueReader.Block) throws -> Bool {
                 switch block {
