@@ -53,7 +53,7 @@ struct QueueReader {
         var next: UInt64? = range.lowerBound
         while key <= range.upperBound {
             var found = try look(from: key, through: range.upperBound).blocks
-            // The positions that were read already; a merged block can have some of them.
+            // Positions below this one were read already; a merged block can contain them again.
             var told: UInt64 = 0
             if let next, key > range.lowerBound, found.first.map({ $0.position > next }) ?? true,
                 let merged = try block(with: next)

@@ -6,7 +6,7 @@ import Platform
 extension CompletionKind {
     /// The regions of the store on the command line; none if it cannot be read.
     ///
-    /// The store is read like by 'queues': without a lock, and without a change.
+    /// This takes no lock and changes nothing, like 'queues'.
     static let regions = CompletionKind.custom { words, current, _ in
         // The store comes after the verb, which can also be the name of a directory.
         for index in words.indices.reversed() where index > 1 && index != current {

@@ -63,7 +63,7 @@ final class StoreAccess: StoreReading {
     func head(of region: RegionID, entriesMax: Int, bytesMax: Int, interrupts: Bool = false) async throws(HoldfastError)
         -> ReplayStore.Head
     {
-        // While a drain interrupts this client, it gets no entries: the wait keeps it from asking all the time.
+        // This client gets no entries during another's drain. The wait keeps it from asking in a tight loop.
         let members: Members = [
             "region": region, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
             "waitMs": interrupts || isOwn || entriesMax == 0 ? 0 : 100,
@@ -73,7 +73,7 @@ final class StoreAccess: StoreReading {
 
     // MARK: Finding the store
 
-    /// Runs `body`, and again if the service has ended the connection before it began.
+    /// Runs `body`; reconnects and repeats it if the service closed the connection before the request began.
     private func reaching<Value>(_ body: (any Control) async throws(HoldfastError) -> Value) async throws(HoldfastError)
         -> Value
     {

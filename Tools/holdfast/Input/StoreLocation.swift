@@ -3,7 +3,8 @@ import Platform
 
 /// Where the files and the socket are for a path on the command line.
 ///
-/// The path names a store, the directory of a replica, whose store changes with each snapshot, or that of `holdfast-node`.
+/// The path names a store, a replica's directory, or the directory of `holdfast-node`. A replica gets a new store with
+/// each snapshot.
 struct StoreLocation: Sendable {
     /// The directory with `data.mdb`.
     let store: String

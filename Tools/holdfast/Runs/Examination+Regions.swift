@@ -83,7 +83,7 @@ extension Examination {
 
     // MARK: Delivery
 
-    /// The regions whose queues have entries, and get no shorter at the head.
+    /// The regions whose queues have entries, but whose head does not move.
     private func standing(_ state: StoreState, _ reader: StoreReader) -> Set<RegionID> {
         // A replica's queues are sent by the one that leads, and a backup's by nobody.
         guard state.superblock.mode == .local, state.superblock.backedUp == nil else { return [] }

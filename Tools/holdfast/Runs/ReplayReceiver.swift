@@ -153,7 +153,7 @@ final class ReplayReceiver: Sendable {
 
     // MARK: Sending
 
-    /// Whether the region can be asked if its server is there; a command cannot do that.
+    /// Whether a probe can test the region's server; only `--post` has one.
     var canProbe: Bool { transport.post != nil }
 
     /// Returns once the region's server has answered.
@@ -161,7 +161,7 @@ final class ReplayReceiver: Sendable {
 
     /// Removes ended processes that commands have left behind.
     ///
-    /// Process 1 of a container becomes their parent. Until it asks for their end, they stay in the table of processes.
+    /// Process 1 of a container becomes their parent. They stay in the process table until it waits for them.
     func reapOrphans() {
         // A command that is running is a child too, and `ShellCommand` waits for its end.
         isCommanding.withLock { if !$0 { while waitpid(-1, nil, WNOHANG) > 0 {} } }

@@ -12,12 +12,12 @@ import TextFormats
 /// Only one task changes the store. Other tasks read it with ``look()``, which needs no lock.
 final class ReplayTurns: ReplayQueues {
     private struct State: Sendable {
-        /// Its time goes on while the store is closed.
+        /// Kept while the store is closed, because it still gives the store's time.
         var store: StoreAccess
         var isOpen = true
         /// The epoch when the last batch was read.
         var epoch: UInt64
-        /// When a heartbeat last left the region's state as it was.
+        /// The time of the last heartbeat; nil if it failed or caused an event.
         var heardAt: Int64?
         /// When the store was last opened or closed.
         var since = System.monotonicNanoseconds
@@ -27,7 +27,7 @@ final class ReplayTurns: ReplayQueues {
     let heartbeats = QueueSignal()
     let board = ReplayBoard()
     let region: RegionID
-    /// The regions and the silence of the store's configuration, when the replay began.
+    /// These two settings are read once, when the replay begins.
     let regions: [RegionID]
     let suspectAfterMilliseconds: Int64
     /// The path on the command line.
@@ -48,7 +48,7 @@ final class ReplayTurns: ReplayQueues {
     /// How often to read a queue that other processes can change.
     private static let lookMilliseconds: Int64 = 250
 
-    /// Opens the store at `path`, to send to a region.
+    /// Opens the store at the path on the command line, to send to a region.
     ///
     /// Waits while another process has the store.
     static func open(_ given: String, _ region: RegionID) async throws -> ReplayTurns {
@@ -121,7 +121,7 @@ final class ReplayTurns: ReplayQueues {
         try await StoreAccess(path, endsBySignals: false)
     }
 
-    /// Closes the store; a connection to a service stays, since it hinders nobody.
+    /// Closes the store; a connection to a service stays open, because it blocks no other process.
     private func letGo() async {
         let now = state.withLock { $0 }
         guard now.isOpen, now.store.isOwn else { return }
