@@ -51,11 +51,6 @@ extension [QueueEntry] {
 
 extension HoldfastError {
     fileprivate static func postedLines(_ fault: String) -> Self {
-        var error = Self(
-            code: .invalidConfiguration,
-            message: "\(fault) Nothing was changed. Post the lines that 'jsonLines' or HTTPSink makes."
-        )
-        error.field = "jsonLines"
-        return error
+        .invalid(field: "jsonLines", "\(fault) Nothing was changed. Post the lines that 'jsonLines' or HTTPSink makes.")
     }
 }

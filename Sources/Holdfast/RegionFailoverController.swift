@@ -73,11 +73,8 @@ public final class RegionFailoverController: Sendable {
     ) async throws(HoldfastError) -> RegionFailoverController {
         let storeClock = StoreClock(time.reading)
         let clock = ControllerClock(time, storeClock)
-        let machine: FailoverMachine
-        do throws(FailoverError) {
-            machine = try FailoverMachine(configuration: configuration, now: clock.now)
-        } catch {
-            throw HoldfastError(error)
+        let machine = try deciding { () throws(FailoverError) in
+            try FailoverMachine(configuration: configuration, now: clock.now)
         }
         try QueueLimits.checkShares(
             [RegionID: QueueLimits](uniqueKeysWithValues: configuration.regions.map { ($0, limits) })
@@ -191,11 +188,7 @@ public final class RegionFailoverController: Sendable {
     public func state(of region: RegionID) throws(HoldfastError) -> RegionState { try status(of: region).state }
 
     private func status(of region: RegionID) throws(HoldfastError) -> RegionStatus {
-        do throws(FailoverError) {
-            return try failover.committed.status(of: region)
-        } catch {
-            throw HoldfastError(error)
-        }
+        try deciding { () throws(FailoverError) in try failover.committed.status(of: region) }
     }
 
     /// How many writes a region has not received.

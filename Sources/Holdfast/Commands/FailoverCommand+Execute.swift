@@ -149,12 +149,7 @@ extension FailoverCommand {
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> FailoverOutcome {
         guard transaction.core.failover != nil else {
-            let first: FailoverMachine
-            do throws(FailoverError) {
-                first = try FailoverMachine(configuration: new, now: now)
-            } catch {
-                throw HoldfastError(error)
-            }
+            let first = try deciding { () throws(FailoverError) in try FailoverMachine(configuration: new, now: now) }
             try transaction.checkShares(new, limits)
             transaction.core.failover = FailoverState(first, stored: nil, time: nil)
             transaction.core.epoch = first.epoch
@@ -194,9 +189,7 @@ extension FailoverCommand {
         } catch {
             // These bytes are unreadable on every replica, so refuse the command instead of reporting a damaged store.
             guard error.code == .damaged else { throw error }
-            var refusal = HoldfastError(code: .invalidConfiguration, message: error.message)
-            refusal.field = "frames"
-            throw refusal
+            throw .invalid(field: "frames", error.message)
         }
         return .appended(try transaction.append(call))
     }

@@ -143,7 +143,7 @@ package struct LeadChange {
         var best = (age: Int64.max, entries: UInt64.max, at: System.elapsedMilliseconds)
         var machine = try await target.newest()
         while true {
-            do throws(FailoverError) { try machine.checkEpoch(ifEpoch) } catch { throw HoldfastError(error) }
+            try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             var progress = LeadProgress(stage: .catchingUp, primary: machine.actingPrimary)
             try await look(at: region, machine, &progress)
             let (queue, now) = (progress.behind, System.elapsedMilliseconds)
@@ -196,12 +196,9 @@ package struct LeadChange {
     private func look(at region: RegionID, _ machine: FailoverMachine, _ progress: inout LeadProgress)
         async throws(HoldfastError)
     {
-        (progress.target, progress.behind) = (
-            region, QueueSummary(try await target.store.statistics(of: region), now: target.now)
-        )
-        do throws(FailoverError) { try machine.checkHandover(to: region, [region: progress.behind]) } catch {
-            throw HoldfastError(error)
-        }
+        let queue = QueueSummary(try await target.store.statistics(of: region), now: target.now)
+        (progress.target, progress.behind) = (region, queue)
+        try deciding { () throws(FailoverError) in try machine.checkHandover(to: region, [region: queue]) }
     }
 
     // MARK: Steps and messages

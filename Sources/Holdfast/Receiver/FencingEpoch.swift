@@ -21,13 +21,10 @@ public struct FencingEpoch: Sendable, Hashable {
     @discardableResult
     public mutating func admit(_ epoch: UInt64) throws(HoldfastError) -> Bool {
         guard epoch > 0 else {
-            var error = HoldfastError(
-                code: .invalidConfiguration,
-                message: "Epoch 0 is invalid: epochs begin with 1. Nothing was changed. Send the epoch of the last "
-                    + "promotion."
+            throw .invalid(
+                field: "epoch",
+                "Epoch 0 is invalid: epochs begin with 1. Nothing was changed. Send the epoch of the last promotion."
             )
-            error.field = "epoch"
-            throw error
         }
         guard epoch >= highest else {
             var error = HoldfastError(

@@ -17,13 +17,10 @@ enum RequestTable {
     /// The clock of the write for a request.
     static func clock(of request: String) throws(HoldfastError) -> [UInt8] {
         guard (1...bytesMax).contains(request.utf8.count) else {
-            var error = HoldfastError(
-                code: .invalidConfiguration,
-                message:
-                    "The ID of a request has 1 to \(bytesMax) bytes; this one has \(request.utf8.count). Nothing was saved."
+            throw .invalid(
+                field: "request",
+                "The ID of a request has 1 to \(bytesMax) bytes; this one has \(request.utf8.count). Nothing was saved."
             )
-            error.field = "request"
-            throw error
         }
         return mark + request.utf8
     }
