@@ -84,16 +84,7 @@ final class ReplayProbes: Sendable {
     }
 
     private func ask() async {
-        let isAnswered = await withTaskGroup(of: Bool.self) { group in
-            group.addTask { (try? await self.probe()) != nil }
-            group.addTask {
-                try? await self.queues.source.sleep(milliseconds: Self.answerMilliseconds)
-                return false
-            }
-            defer { group.cancelAll() }
-            return await group.next() ?? false
-        }
-        guard isAnswered else { return failed() }
+        guard (try? await queues.source.run(within: Self.answerMilliseconds, probe)) != nil else { return failed() }
         let isBack = heard()
         await queues.heard(from: region)
         if isBack { returns.wake(region) }

@@ -82,7 +82,6 @@ extension StoreQueues {
     ) async throws(HoldfastError) -> ReplayStore.Head {
         try await store.readHead(region, entriesMax: entriesMax, bytesMax: bytesMax, now: { now })
     }
-
 }
 
 extension ReplayQueues {
@@ -145,12 +144,6 @@ extension QueueSignal {
         atMost milliseconds: Int64,
         by time: any TimeSource = SystemTime()
     ) async {
-        await withTaskGroup(of: Void.self) { group in
-            group.addTask { await self.wait(for: region, after: version) }
-            // This task is cancelled when the queue has changed.
-            group.addTask { try? await time.sleep(milliseconds: milliseconds) }
-            await group.next()
-            group.cancelAll()
-        }
+        _ = try? await time.run(within: milliseconds) { await self.wait(for: region, after: version) }
     }
 }

@@ -39,6 +39,21 @@ extension TimeSource {
     public func sleep(milliseconds: Int64) async throws {
         try await Task.sleep(for: .milliseconds(max(0, milliseconds)))
     }
+
+    /// Runs `body`; if the time is up first, cancels it, waits for its end and returns nil.
+    func run<Value: Sendable>(within milliseconds: Int64, _ body: @escaping @Sendable () async throws -> Value)
+        async throws -> Value?
+    {
+        try await withThrowingTaskGroup(of: Value?.self) { group in
+            group.addTask { try await body() }
+            group.addTask {
+                try await sleep(milliseconds: milliseconds)
+                return nil
+            }
+            defer { group.cancelAll() }
+            return try await group.next() ?? nil
+        }
+    }
 }
 
 /// The system's clocks: `CLOCK_REALTIME` and `CLOCK_BOOTTIME`.

@@ -184,18 +184,10 @@ public final class LeadKeeper: Sendable {
     }
 
     private func answer(to request: LeaseRequest, within milliseconds: Int64) async throws -> Lease {
-        try await withThrowingTaskGroup(of: Lease?.self) { group in
-            group.addTask { try await self.ask(request) }
-            group.addTask {
-                try await self.time.sleep(milliseconds: milliseconds)
-                return nil
-            }
-            defer { group.cancelAll() }
-            guard let answer = try await group.next() ?? nil else {
-                throw RegionUnavailable("no answer in \(milliseconds) ms")
-            }
-            return answer
+        guard let answer = try await time.run(within: milliseconds, { try await self.ask(request) }) else {
+            throw RegionUnavailable("no answer in \(milliseconds) ms")
         }
+        return answer
     }
 }
 
