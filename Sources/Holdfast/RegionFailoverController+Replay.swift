@@ -104,7 +104,7 @@ extension RegionFailoverController {
         let storeID = storeID
         return try await store.read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            return SyncPoint(store: storeID, region: region, queue: row.number, through: row.nextPosition - 1)
+            return SyncPoint(region: region, through: row.nextPosition - 1, store: storeID, queue: row.number)
         }
     }
 
@@ -189,23 +189,18 @@ public struct SyncPoint: Sendable, Hashable, CustomStringConvertible {
     let store: StoreID
     let queue: UInt32
 
-    init(store: StoreID, region: RegionID, queue: UInt32, through: UInt64) {
-        self.store = store
-        self.region = region
-        self.queue = queue
-        self.through = through
-    }
-
     /// The token as text: store, queue, position and region, separated by colons.
     public var description: String { "\(store):\(queue):\(through):\(region)" }
+}
 
+extension SyncPoint {
     /// Parses the text of a token; nil if the text is invalid.
     public init?(_ text: String) {
         let parts = text.split(separator: ":", maxSplits: 3, omittingEmptySubsequences: false)
         guard parts.count == 4, let store = StoreID(uuid: String(parts[0])), let queue = UInt32(parts[1]),
             let through = UInt64(parts[2]), let region = try? RegionID(String(parts[3]))
         else { return nil }
-        self.init(store: store, region: region, queue: queue, through: through)
+        self.init(region: region, through: through, store: store, queue: queue)
     }
 }
 

@@ -153,7 +153,7 @@ extension RegionReplay {
         // in a row, and each of these numbers once a minute.
         let failures = progress.pace.failures
         if now - progress.logged.at >= Self.logEveryMilliseconds { progress.logged.failures = 0 }
-        guard failures.isPowerOfTwo, failures > progress.logged.failures else { return }
+        guard failures.nonzeroBitCount == 1, failures > progress.logged.failures else { return }
         progress.logged = (failures, now)
         log(
             .warning,

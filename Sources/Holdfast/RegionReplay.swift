@@ -31,7 +31,7 @@ final class RegionReplay: Sendable {
         self.probes = probes
         self.stop = stop
         self.metrics = ReplayMetrics(region)
-        self.status = Lock(ReplayStatus(region))
+        self.status = Lock(ReplayStatus(region: region))
     }
 
     private var time: any TimeSource { queues.source }
@@ -135,7 +135,8 @@ final class RegionReplay: Sendable {
             status.storeFailures += 1
             return status.storeFailures
         }
-        if troubles.isPowerOfTwo {
+        // Log only the failures 1, 2, 4, 8 and so on.
+        if troubles.nonzeroBitCount == 1 {
             log(
                 .error,
                 "The replay cannot go on; it tries again",
@@ -277,8 +278,4 @@ final class RegionReplay: Sendable {
             metadata: metadata.merging(["holdfast.region": "\(region)"]) { $1 }
         )
     }
-}
-
-extension UInt32 {
-    var isPowerOfTwo: Bool { self != 0 && self & (self - 1) == 0 }
 }

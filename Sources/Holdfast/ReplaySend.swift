@@ -25,17 +25,10 @@ struct ReplaySend: Sendable {
         case timerCancelled
     }
 
-    private let sink: ReplaySink
-    private let time: any TimeSource
-    private let stop: QueueSignal
-    private let graceMilliseconds: Int64
-
-    init(_ sink: @escaping ReplaySink, _ time: any TimeSource, _ stop: QueueSignal, graceMilliseconds: Int64) {
-        self.sink = sink
-        self.time = time
-        self.stop = stop
-        self.graceMilliseconds = graceMilliseconds
-    }
+    let sink: ReplaySink
+    let time: any TimeSource
+    let stop: QueueSignal
+    let graceMilliseconds: Int64
 
     /// Runs the sink, and cancels it after the timeout, after the grace period of a shutdown, or when `interruption`
     /// returns.
@@ -66,15 +59,9 @@ struct ReplaySend: Sendable {
             while let event = await group.next() {
                 switch event {
                 case .timerCancelled: continue
-                case .timedOut:
-                    isLate = true
-                    group.cancelAll()
-                case .interrupted:
-                    isInterrupted = true
-                    group.cancelAll()
-                case .stopped:
-                    isStopped = true
-                    group.cancelAll()
+                case .timedOut: isLate = true
+                case .interrupted: isInterrupted = true
+                case .stopped: isStopped = true
                 case .ended(let error):
                     group.cancelAll()
                     // An error after this cancellation comes from the shutdown, not from the region.
@@ -82,6 +69,7 @@ struct ReplaySend: Sendable {
                     if isInterrupted, error != nil { return .interrupted }
                     return outcome(error, isLate ? timeout : nil)
                 }
+                group.cancelAll()
             }
             return .givenBack
         }

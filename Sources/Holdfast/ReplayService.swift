@@ -67,30 +67,21 @@ public struct ReplayStatus: Sendable, Hashable {
     /// The current rate limit in entries per second; nil for no limit.
     public var entriesPerSecondMax: Double?
     /// The current maximum number of entries in a batch.
-    public var batchEntriesMax: Int
+    public var batchEntriesMax: Int = 0
     /// The recent speed of delivery in entries per second, without idle times; 0 before the first batch.
-    public var entriesPerSecond: Double
+    public var entriesPerSecond: Double = 0
     /// The number of failed sends since the last successful one.
-    public var failures: UInt32
+    public var failures: UInt32 = 0
     /// The error of the last failed send; nil if a batch has been delivered since.
     public var lastError: String?
     /// The error of the store that stops the replay, for example of an acknowledgement; nil while the store works.
     public var storeError: HoldfastError?
     /// The number of times that the store has failed since it last worked.
-    public var storeFailures: UInt32
+    public var storeFailures: UInt32 = 0
     /// The time when the region last received a batch; nil before the first.
     public var lastDeliveredAt: Timestamp?
     /// The number of entries that this service has sent again.
-    public var redeliveries: UInt64
-
-    init(_ region: RegionID) {
-        self.region = region
-        batchEntriesMax = 0
-        entriesPerSecond = 0
-        failures = 0
-        storeFailures = 0
-        redeliveries = 0
-    }
+    public var redeliveries: UInt64 = 0
 }
 
 /// Sends each region the entries of its queue.
@@ -167,7 +158,7 @@ public final class ReplayService: Sendable {
         self.queues = queues
         var replays: [RegionID: RegionReplay] = [:]
         for (region, sink) in sinks {
-            let send = ReplaySend(sink, queues.source, stop, graceMilliseconds: graceMilliseconds)
+            let send = ReplaySend(sink: sink, time: queues.source, stop: stop, graceMilliseconds: graceMilliseconds)
             let probes = probes[region].map { ReplayProbes(queues, region, $0) }
             replays[region] = RegionReplay(queues, region, send, probes, stop)
         }
