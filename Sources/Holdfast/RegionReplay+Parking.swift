@@ -36,7 +36,7 @@ extension RegionReplay {
         _ progress: inout Progress
     ) async throws(HoldfastError) -> Bool {
         guard settings.exhaustion == .parkKey else {
-            progress.parkedKeys = nil
+            progress.parked = nil
             return false
         }
         let keys = try await parkedKeys(&progress)
@@ -58,7 +58,7 @@ extension RegionReplay {
         let reason = "an earlier write of the key was parked"
         let parked = try await park(followers, all.queue, .key, 0, reason)
         // Their keys are known: update the counter, so that the keys are not read again.
-        if progress.parkedAt.count == 3 { progress.parkedAt[0] &+= parked }
+        progress.parked?.counters[0] &+= parked
         if progress.refusals?.through == first.position - 1 { progress.refusals?.through += parked }
         return true
     }
@@ -68,21 +68,19 @@ extension RegionReplay {
 
     /// The keys of the dead letters; they are read again only if the dead letters may have changed.
     private func parkedKeys(_ progress: inout Progress) async throws(HoldfastError) -> Set<[UInt8]> {
-        let region = region
-        let known = progress.parkedKeys.map { (progress.parkedAt, $0) }
-        let (settled, keys) = try await queues.read { (view) throws(HoldfastError) in
+        let (region, known) = (region, progress.parked)
+        let (counters, keys) = try await queues.read { (view) throws(HoldfastError) -> ([UInt64], Set<[UInt8]>) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            let settled = [row.counters.dead, row.counters.retried, row.counters.dropped]
-            if let known, known.0 == settled { return known }
+            let counters = [row.counters.dead, row.counters.retried, row.counters.dropped]
+            if let known, known.counters == counters { return known }
             var keys: Set<[UInt8]> = []
             try view.deadLetters(of: region) { (letter) throws(HoldfastError) in
                 keys.insert(letter.write.key)
                 return true
             }
-            return (settled, keys)
+            return (counters, keys)
         }
-        progress.parkedKeys = keys
-        progress.parkedAt = settled
+        progress.parked = (counters, keys)
         return keys
     }
 }

@@ -74,21 +74,19 @@ extension RegionReplay {
     /// Pauses the replay if the region seems to refuse every entry, including the batch that is about to be parked.
     ///
     /// The number of refusals in a row is read from the dead letters before the cursor, so that it survives a restart.
-    func pauseWhereAllIsRefused(
+    private func pauseWhereAllIsRefused(
         _ batch: ReplayBatch,
         _ settled: UInt64,
         _ reason: String,
         _ progress: inout Progress
     ) async throws(HoldfastError) {
-        var refusals: Refusals
+        let before: UInt64
         if let known = progress.refusals, known.through == batch.first - 1, known.settled == settled {
-            refusals = known
+            before = known.count
         } else {
-            let count = try await refusedInRow(before: batch.first)
-            refusals = Refusals(count: count, through: batch.first - 1, settled: settled)
+            before = try await refusedInRow(before: batch.first)
         }
-        refusals.count += 1
-        refusals.through = batch.through
+        let refusals = Refusals(count: before + 1, through: batch.through, settled: settled)
         progress.refusals = refusals
         var most = Self.refusalsMax
         while most < refusals.count { most *= 10 }

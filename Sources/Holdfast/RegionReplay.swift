@@ -51,10 +51,8 @@ final class RegionReplay: Sendable {
         var acceptsOthers = false
         /// The highest position that was ever sent.
         var sentThrough: UInt64 = 0
-        /// Keys of dead letters, for the policy `parkKey`; nil before they are read.
-        var parkedKeys: Set<[UInt8]>?
-        /// The dead-letter counters at the time when ``parkedKeys`` was read.
-        var parkedAt: [UInt64] = []
+        /// The keys of the dead letters, for the policy `parkKey`, and the counters when they were read; nil before that.
+        var parked: (counters: [UInt64], keys: Set<[UInt8]>)?
         /// The refusals in a row up to the last parked entry; nil if they must be read from the store.
         var refusals: Refusals?
         /// The wait after a failed send.
