@@ -21,14 +21,11 @@ extension RegionFailoverController {
     ///
     /// - Throws: ``HoldfastError`` with `closed`, `poisoned` or `forkedChild` when the store cannot be used any more.
     public func run() async throws {
-        var failure: HoldfastError?
         #if ServiceLifecycleSupport
-        failure = await cancelWhenGracefulShutdown { await self.tickUntilCancelled() }
+        let failure = await cancelWhenGracefulShutdown { await self.tickUntilCancelled() }
+        if failure == nil, Task.isShuttingDownGracefully, !Task.isCancelled, lastOut.leaveOpen() { return }
         #else
-        failure = await tickUntilCancelled()
-        #endif  // ServiceLifecycleSupport
-        #if ServiceLifecycleSupport
-        if failure == nil, Task.isShuttingDownGracefully, !Task.isCancelled, LastOut.leaveOpen(self) { return }
+        let failure = await tickUntilCancelled()
         #endif  // ServiceLifecycleSupport
         await close()
         if let failure { throw failure }

@@ -21,6 +21,7 @@ public final class RegionFailoverController: Sendable {
     let line = AppendLine()
     let gauges = QueueGauges()
     let board = ReplayBoard()
+    let lastOut = LastOut()
     let leases: LeaseBook
     private let server = Lock<ControlServer?>(nil)
     private let lastTickFailure = Lock<HoldfastError?>(nil)

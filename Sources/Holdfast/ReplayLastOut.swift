@@ -4,37 +4,28 @@ internal import Platform
 ///
 /// swift-service-lifecycle ends services one after the other. If the controller ends first, a ``ReplayService`` still
 /// needs the open store to acknowledge the batch that is under way.
-enum LastOut {
-    private struct Users: Sendable {
-        var services = 0
-        /// Whether the controller has ended, and left its store open.
-        var isLeft = false
-    }
-
-    private static let users = Lock<[ObjectIdentifier: Users]>([:])
+struct LastOut: Sendable {
+    /// `isLeft`: Whether the controller has ended, and left its store open.
+    private let users = Lock((services: 0, isLeft: false))
 
     /// Notes that a service sends from the controller.
-    static func enter(_ controller: RegionFailoverController) {
-        users.withLock { $0[ObjectIdentifier(controller), default: Users()].services += 1 }
-    }
+    func enter() { users.withLock { $0.services += 1 } }
 
-    /// Notes that a service has ended, and closes the controller if it has ended before and no other service sends.
-    static func leave(_ controller: RegionFailoverController) async {
-        let isLast = users.withLock { users in
-            guard var own = users[ObjectIdentifier(controller)] else { return false }
-            own.services -= 1
-            users[ObjectIdentifier(controller)] = own.services > 0 ? own : nil
-            return own.services == 0 && own.isLeft
+    /// Notes that a service has ended; true if it was the last one, and must close the controller.
+    func leave() -> Bool {
+        users.withLock { users in
+            users.services -= 1
+            guard users.services == 0, users.isLeft else { return false }
+            users.isLeft = false
+            return true
         }
-        if isLast { await controller.close() }
     }
 
     /// Leaves the store open for the services that still send from it; false if there is none.
-    static func leaveOpen(_ controller: RegionFailoverController) -> Bool {
+    func leaveOpen() -> Bool {
         users.withLock { users in
-            guard users[ObjectIdentifier(controller)] != nil else { return false }
-            users[ObjectIdentifier(controller)]?.isLeft = true
-            return true
+            users.isLeft = users.services > 0
+            return users.isLeft
         }
     }
 }

@@ -123,8 +123,8 @@ package struct OwnQueues: StoreQueues {
     package var regions: [RegionID] { controller.configuration.regions }
     package var suspectAfterMilliseconds: Int64 { controller.configuration.suspectAfterMilliseconds }
 
-    package func begin() { LastOut.enter(controller) }
-    package func end() async { await LastOut.leave(controller) }
+    package func begin() { controller.lastOut.enter() }
+    package func end() async { if controller.lastOut.leave() { await controller.close() } }
 
     package func execute(
         _ command: FailoverCommand,
