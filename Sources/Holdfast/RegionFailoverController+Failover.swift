@@ -104,7 +104,10 @@ extension RegionFailoverController {
             guard queue.limits.overflow == .dropOldest, let most = queue.limits.ageMaxMilliseconds else { continue }
             isDropping = isDropping || queue.entries > 0 && queue.oldestMilliseconds(at: now) > Int64(clamping: most)
         }
-        return isDropping ? try await expire() : []
+        guard isDropping else { return [] }
+        return try await store.transact { [clock] (transaction) throws(HoldfastError) in
+            try transaction.expire(now: clock.now)
+        }
     }
 
     /// Which region would lead after a failover now, and what each region lacks; changes nothing.
@@ -117,8 +120,8 @@ extension RegionFailoverController {
 
     /// Sets `detectorPauseAfterMilliseconds` to `suspectAfterMilliseconds`, if the configuration has no useful value.
     func pauseDetectorByDefault() async throws(HoldfastError) {
-        // If it is not longer than the time between two ticks, such as after a change of `suspectAfterMilliseconds`, each
-        // tick counts as a pause, and no region is ever suspected.
+        // The value must exceed the time between two ticks. Otherwise each tick counts as a pause, and no region is ever
+        // suspected. A change of `suspectAfterMilliseconds` can cause that.
         let interval = configuration.suspectAfterMilliseconds / 4
         guard configuration.detectorPauseAfterMilliseconds.map({ $0 <= interval }) ?? true else { return }
         let clock = clock
@@ -292,9 +295,7 @@ extension FailoverMachine {
             return events
         }
     }
-}
 
-extension FailoverMachine {
     /// What a failover would do now, for the queues of the same store.
     ///
     /// `version`: The version of the commands that a replicated log uses.

@@ -89,12 +89,4 @@ extension RegionFailoverController {
             try await dropExcess(for: queue.region)
         }
     }
-
-    /// Drops the entries that are older than their queue's age limit, if the policy is to drop.
-    func expire() async throws(HoldfastError) -> [FailoverEvent] {
-        let clock = clock
-        return try await store.transact { (transaction) throws(HoldfastError) in
-            try transaction.expire(now: clock.now)
-        }
-    }
 }
