@@ -34,7 +34,7 @@ final class AppendLine: Sendable {
     func refusal(of regions: [RegionID]) -> HoldfastError? {
         state.withLock { state in
             guard !state.lines.isEmpty else { return nil }
-            return state.refusals[nil] ?? regions.first { state.refusals[$0] != nil }.flatMap { state.refusals[$0] }
+            return state.refusals[nil] ?? regions.compactMap { state.refusals[$0] }.first
         }
     }
 
@@ -66,8 +66,7 @@ final class AppendLine: Sendable {
         } onCancel: {
             let turn = state.withLock { state -> CheckedContinuation<Void, Never>? in
                 guard let index = state.lines[region]?.firstIndex(where: { $0.number == number }) else { return nil }
-                defer { state.lines[region]?[index].turn = nil }
-                return state.lines[region]?[index].turn
+                return state.lines[region]?[index].turn.take()
             }
             turn?.resume()
         }
@@ -82,8 +81,7 @@ final class AppendLine: Sendable {
                 state.refusals[region] = nil
                 return nil
             }
-            defer { state.lines[region]?[0].turn = nil }
-            return state.lines[region]?[0].turn
+            return state.lines[region]?[0].turn.take()
         }
         next?.resume()
     }

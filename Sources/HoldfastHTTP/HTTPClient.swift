@@ -160,8 +160,7 @@ final class HTTPClient: NSObject, URLSessionDataDelegate, Sendable {
         let ended = change(task) { exchange in
             let outcome = Self.outcome(exchange, error, isSent: task.countOfBytesSent > 0)
             exchange.outcome = outcome
-            defer { exchange.waiting = nil }
-            return (exchange.waiting, outcome)
+            return (exchange.waiting.take(), outcome)
         }
         if let (waiting, outcome) = ended { waiting?.resume(returning: outcome) }
     }

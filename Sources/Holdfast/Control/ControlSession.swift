@@ -79,7 +79,6 @@ package final class ControlSession: Sendable {
             let (command, rowBytes) = try request.read { (members) throws(JSONError) in
                 (try FailoverCommand(request.kind, members), try members.optional("rowBytes", [UInt32].self) ?? [])
             }
-            guard let command else { preconditionFailure("the kind '\(request.kind)' has no command") }
             let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
             return ControlMessage("ok", try await target.perform(command, adding: puts).members)
         }
@@ -97,7 +96,6 @@ package final class ControlSession: Sendable {
                 try members.optional("progress") == true
             )
         }
-        guard let command else { preconditionFailure("the kind '\(request.kind)' has no command") }
         let change = LeadChange(target, by: caller) { progress in
             let members: Members = [
                 "stage": progress.stage.rawValue, "closing": progress.closing?.number, "text": "\(progress)",

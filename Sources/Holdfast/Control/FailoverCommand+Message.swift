@@ -51,8 +51,8 @@ extension ControlMessage {
 }
 
 extension FailoverCommand {
-    /// The command of a request; nil if its kind is that of no command.
-    init?(_ kind: String, _ members: Members) throws(JSONError) {
+    /// The command of a request; the caller has checked that its kind is that of a command.
+    init(_ kind: String, _ members: Members) throws(JSONError) {
         if kind == "set-lease" {
             self = .setLease(try members.optional("leaseMs"))
             return
@@ -92,7 +92,7 @@ extension FailoverCommand {
         case "park": self = .park(region, try ParkedEntries(members))
         case "retry-dead": self = .retryDead(region, try DeadLetterSelection(members), below: .max)
         case "drop-dead": self = .dropDead(region, try DeadLetterSelection(members), below: .max)
-        default: return nil
+        default: preconditionFailure("the kind '\(kind)' has no command")
         }
     }
 }

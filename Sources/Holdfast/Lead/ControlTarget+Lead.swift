@@ -48,9 +48,8 @@ extension ControlTarget {
         return AsyncStream {
             while !Task.isCancelled {
                 do throws(HoldfastError) {
-                    let (epoch, lead) = (
-                        last.withLock { $0 }, try await self.lead(after: last.withLock { $0 }, within: 60_000)
-                    )
+                    let epoch = last.withLock { $0 }
+                    let lead = try await self.lead(after: epoch, within: 60_000)
                     guard lead.epoch > epoch ?? 0 else { continue }
                     last.withLock { $0 = lead.epoch }
                     return lead

@@ -178,7 +178,7 @@ public final class RegionService: Sendable {
 extension RegionFailoverController {
     /// Readmits the demoted regions that answer, and are less than a second behind.
     fileprivate func readmitReturned() async {
-        guard failover.committed.statuses.contains(where: { $0.role.awaitsReadmission($0.state) }) else { return }
+        guard failover.committed.statuses.contains(where: \.awaitsReadmission) else { return }
         for row in await health().regions where row.role.awaitsReadmission(row.state) && row.oldestMilliseconds < 1000 {
             // A refusal, such as for missing writes, stays visible in the health and the metrics.
             _ = try? await readmit(row.region, maximumPending: FailoverMachine.advisedMaximumPending(row.entries))
