@@ -110,12 +110,7 @@ public final class AppliedLedger: Sendable {
     /// soon after the last reference to the ledger is gone.
     public func close() async {
         guard processID == System.processID else { return }
-        await withCheckedContinuation { waiting in
-            queue.async {
-                self.release()
-                waiting.resume()
-            }
-        }
+        await Self.run(on: queue) { self.release() }
     }
 
     deinit { release() }

@@ -82,13 +82,13 @@ public enum AppliedTable {
     /// The row without an origin holds the highest epoch.
     ///
     /// Each call changes it first. So the database lets one transaction at a time read and change the other rows.
-    private static let lock = upsert([epochRow(0)], last: "holdfast_applied.last")
+    private static let lock = upsert(epochRow(0), last: "holdfast_applied.last")
 
     private static func epochRow(_ epoch: UInt64) -> String { "('', 2, 0, 0, \(Int64(bitPattern: epoch)))" }
 
-    private static func upsert(_ rows: some Collection<String>, last: String = "excluded.last") -> String {
+    private static func upsert(_ rows: String, last: String = "excluded.last") -> String {
         """
-        INSERT INTO holdfast_applied (origin, kind, incarnation, first, last) VALUES \(rows.joined(separator: ", "))
+        INSERT INTO holdfast_applied (origin, kind, incarnation, first, last) VALUES \(rows)
         ON CONFLICT (origin, kind, incarnation, first) DO UPDATE SET last = \(last)
         """
     }
@@ -106,10 +106,7 @@ public enum AppliedTable {
     private struct Step {
         var new: [OutstandingWrite]
         /// The statements that mark the new writes.
-        var statements: [String] = []
-
-        /// The most rows in a statement, so that its text stays short.
-        private static let rowsMax = 500
+        var statements: [String]
 
         init(_ writes: [OutstandingWrite], _ epoch: UInt64?, rows: [String]) throws(HoldfastError) {
             var highest = FencingEpoch()
@@ -120,21 +117,14 @@ public enum AppliedTable {
                 guard numbers.count == 4 else { throw .appliedTable(row) }
                 if fields[0].isEmpty {
                     highest = FencingEpoch(highest: numbers[3])
-                } else if let origin = RegionID(utf8: fields[0].utf8),
-                    let kind = UInt8(exactly: numbers[0]).flatMap({ AppliedRow.Kind(rawValue: $0) })
-                {
-                    known.append(
-                        AppliedRow(
-                            kind: kind,
-                            origin: origin,
-                            incarnation: numbers[1],
-                            first: numbers[2],
-                            last: numbers[3]
-                        )
-                    )
-                } else {
-                    throw .appliedTable(row)
+                    continue
                 }
+                guard let origin = RegionID(utf8: fields[0].utf8),
+                    let kind = UInt8(exactly: numbers[0]).flatMap({ AppliedRow.Kind(rawValue: $0) })
+                else { throw .appliedTable(row) }
+                known.append(
+                    AppliedRow(kind: kind, origin: origin, incarnation: numbers[1], first: numbers[2], last: numbers[3])
+                )
             }
             var stored: [String] = []
             if let epoch, try highest.admit(epoch) { stored.append(AppliedTable.epochRow(epoch)) }
@@ -142,18 +132,13 @@ public enum AppliedTable {
             new = try applied.insert(writes.map(\.identity)).map { writes[$0] }
             let changes = applied.takeChanges()
             stored += changes.stored.map { "(\(Self.columns($0.key)), \(Int64(bitPattern: $0.last)))" }
-            for start in stride(from: 0, to: changes.removed.count, by: Self.rowsMax) {
-                let keys = changes.removed[start...].prefix(Self.rowsMax).map { "(\(Self.columns($0)))" }
-                statements.append(
-                    """
-                    DELETE FROM holdfast_applied
-                    WHERE (origin, kind, incarnation, first) IN (VALUES \(keys.joined(separator: ", ")))
-                    """
-                )
+            let deletions = valueLists(changes.removed.map { "(\(Self.columns($0)))" }).map { keys in
+                """
+                DELETE FROM holdfast_applied
+                WHERE (origin, kind, incarnation, first) IN (VALUES \(keys))
+                """
             }
-            for start in stride(from: 0, to: stored.count, by: Self.rowsMax) {
-                statements.append(AppliedTable.upsert(stored[start...].prefix(Self.rowsMax)))
-            }
+            statements = deletions + valueLists(stored).map { AppliedTable.upsert($0) }
         }
 
         /// The columns of a key; databases have only signed numbers.
@@ -161,4 +146,10 @@ public enum AppliedTable {
             "'\(key.origin)', \(key.kind.rawValue), \(Int64(bitPattern: key.incarnation)), \(Int64(bitPattern: key.first))"
         }
     }
+}
+
+/// Joins rows to lists for `VALUES`; each has at most 500 rows, so that its statement stays short.
+func valueLists(_ rows: [String]) -> [String] {
+    let rowsMax = 500
+    return stride(from: 0, to: rows.count, by: rowsMax).map { rows[$0...].prefix(rowsMax).joined(separator: ", ") }
 }

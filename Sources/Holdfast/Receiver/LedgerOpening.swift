@@ -10,9 +10,7 @@ internal import ReplayStore
 struct OpenLedger: Sendable {
     var core: LedgerCore
     let directory: StoreDirectory
-}
 
-extension OpenLedger {
     private static let ownNames: Set<String> = ["LOCK", LedgerCore.dataName, LedgerCore.dataName + "-lock"]
 
     /// Creates a ledger in an empty or missing directory.

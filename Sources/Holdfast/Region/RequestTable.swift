@@ -11,8 +11,6 @@ enum RequestTable {
     /// The beginning of a write's clock that holds the ID of a request.
     fileprivate static let mark = Array("holdfast-request:".utf8)
     private static let bytesMax = 255
-    /// The most rows in a statement, so that its text stays short.
-    private static let rowsMax = 500
 
     /// The clock of the write for a request.
     static func clock(of request: String) throws(HoldfastError) -> [UInt8] {
@@ -30,9 +28,9 @@ enum RequestTable {
         let now = System.wallMilliseconds
         // Two transactions cannot wait for each other if both take the IDs in the same order.
         let rows = Set(clocks.compactMap(id)).sorted().map { "('\($0)', \(now))" }
-        return stride(from: 0, to: rows.count, by: rowsMax).map { start in
+        return valueLists(rows).map { values in
             """
-            INSERT INTO holdfast_requests (id_base64, seen_ms) VALUES \(rows[start...].prefix(rowsMax).joined(separator: ", "))
+            INSERT INTO holdfast_requests (id_base64, seen_ms) VALUES \(values)
             ON CONFLICT (id_base64) DO NOTHING RETURNING id_base64
             """
         }
