@@ -153,7 +153,6 @@ extension FailoverConfiguration {
     }
 
     private func validateTiers() throws(FailoverError) {
-        guard !tiers.isEmpty else { return }
         let known = Set(regions)
         var tiered: Set<RegionID> = []
         for (number, tier) in tiers.enumerated() {

@@ -11,11 +11,8 @@ extension FailoverMachine {
     public func checkInvariants() throws(FailoverError) {
         guard epoch >= 1 else { throw .invariantViolated("the epoch is 0, but epochs begin with 1") }
         try checkMembers()
-        var leaders = 0
-        for status in regions {
-            if status.role.isActingPrimary { leaders += 1 }
-            try check(status)
-        }
+        for status in regions { try check(status) }
+        let leaders = regions.count(where: \.role.isActingPrimary)
         guard leaders == 1 else { throw .invariantViolated("\(leaders) regions are the acting primary, not one") }
         guard (lastTick ?? time) <= time else { throw .invariantViolated("the last tick is later than the time") }
         let lengths = (configuration.leaseMilliseconds ?? 0)...FailoverConfiguration.leaseMillisecondsRange.upperBound
@@ -59,14 +56,6 @@ extension FailoverMachine {
 
     /// Stops a debug build if a command has broken an invariant.
     func assertInvariants() {
-        assert(
-            {
-                do throws(FailoverError) {
-                    try checkInvariants()
-                    return true
-                } catch { return false }
-            }(),
-            "a command broke an invariant: \(self)"
-        )
+        assert((try? checkInvariants()) != nil, "a command broke an invariant: \(self)")
     }
 }

@@ -118,20 +118,14 @@ extension FailoverMachine {
             throw .replayPending(target, count: summary.entries, "Let its replay finish, then switch over.")
         }
         guard !summary.needsResync else { throw .needsResync(target, ", and switch over.") }
-        let next = try nextEpoch()
-
-        advance(to: now)
+        try promote(new, now)
         regions[old].role = .secondary
         regions[old].state = .healthy
-        _ = promote(new, epoch: next)
-        let replaced = regions[old].region
-        let event = FailoverEvent(
-            kind: .switchedOver(replaced: replaced, epoch: next, pending: summary),
-            at: time,
-            region: target
-        )
         assertInvariants()
-        return Promotion(failed: replaced, promoted: target, epoch: next, events: [event])
+        let replaced = regions[old].region
+        let kind = FailoverEvent.Kind.switchedOver(replaced: replaced, epoch: epoch, pending: summary)
+        let event = FailoverEvent(kind: kind, at: time, region: target)
+        return Promotion(failed: replaced, promoted: target, epoch: epoch, events: [event])
     }
 
     /// The index of a region that the caller names as the next primary.
@@ -181,35 +175,28 @@ extension FailoverMachine {
         _ pending: [RegionID: QueueSummary],
         _ now: Timestamp
     ) throws(FailoverError) -> Promotion {
-        let next = try nextEpoch()
-        advance(to: now)
+        try promote(new, now)
         regions[old].role = .demotedPrimary
         regions[old].state = .failed
-        let failed = regions[old].region
-        let promoted = promote(new, epoch: next)
-        let summary = pending[promoted] ?? .empty
-        let events = [
-            FailoverEvent(kind: .demoted(epoch: next), at: time, region: failed),
-            FailoverEvent(kind: .promoted(replaced: failed, epoch: next, pending: summary), at: time, region: promoted),
-        ]
         assertInvariants()
-        return Promotion(failed: failed, promoted: promoted, epoch: next, events: events)
+        let (failed, promoted) = (regions[old].region, regions[new].region)
+        let queue = pending[promoted] ?? .empty
+        let events = [
+            FailoverEvent(kind: .demoted(epoch: epoch), at: time, region: failed),
+            FailoverEvent(kind: .promoted(replaced: failed, epoch: epoch, pending: queue), at: time, region: promoted),
+        ]
+        return Promotion(failed: failed, promoted: promoted, epoch: epoch, events: events)
     }
 
-    private func nextEpoch() throws(FailoverError) -> UInt64 {
-        let (next, overflow) = epoch.addingReportingOverflow(1)
-        guard !overflow else { throw .invariantViolated("the epoch is \(epoch), the highest possible number") }
-        return next
-    }
-
-    /// Makes a region the acting primary of a new epoch.
-    private mutating func promote(_ index: Int, epoch next: UInt64) -> RegionID {
+    /// Makes a region the acting primary of a new epoch; the caller then gives the old primary its new role.
+    private mutating func promote(_ index: Int, _ now: Timestamp) throws(FailoverError) {
+        guard epoch < .max else { throw .invariantViolated("the epoch is \(epoch), the highest possible number") }
+        advance(to: now)
         regions[index].role = .promotedSecondary
         regions[index].state = .healthy
         regions[index].lastSeen = time
-        epoch = next
+        epoch += 1
         leases.closing = nil
         leases.longestMilliseconds = configuration.leaseMilliseconds ?? 0
-        return regions[index].region
     }
 }

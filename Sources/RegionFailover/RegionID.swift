@@ -36,12 +36,7 @@ public struct RegionID: Sendable, Hashable {
     private static let syntax = "A name has 1 to \(lengthMax) characters out of A-Z a-z 0-9 . _ - only."
 
     private static func isName(_ bytes: some Collection<UInt8>) -> Bool {
-        var length = 0
-        for byte in bytes {
-            length += 1
-            guard length <= lengthMax, isNameByte(byte) else { return false }
-        }
-        return length > 0
+        (1...lengthMax).contains(bytes.count) && bytes.allSatisfy(isNameByte)
     }
 
     private static func isNameByte(_ byte: UInt8) -> Bool {
