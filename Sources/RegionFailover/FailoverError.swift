@@ -69,18 +69,7 @@ public struct FailoverError: Error, Sendable, Hashable {
     /// The field that is wrong, with `invalidConfiguration`.
     public var field: String?
 
-    /// Creates an error.
-    ///
-    /// - Parameters:
-    ///   - code: The kind of the error.
-    ///   - message: What was refused and what to do next, as text for an operator.
-    ///   - region: The region that caused the error.
-    ///   - role: That region's role.
-    ///   - state: That region's state.
-    ///   - attempted: The command that was refused.
-    ///   - count: How many writes are outstanding.
-    ///   - currentEpoch: The current epoch.
-    ///   - field: The field that is wrong.
+    /// Creates an error from its properties.
     public init(
         code: Code,
         message: String,

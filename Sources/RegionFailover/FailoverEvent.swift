@@ -69,12 +69,7 @@ public struct FailoverEvent: Sendable, Hashable {
     /// The region of the event; nil only for `configured` and `detectorPaused`.
     public var region: RegionID?
 
-    /// Creates an event.
-    ///
-    /// - Parameters:
-    ///   - kind: What happened.
-    ///   - at: The time of the event, on the machine's clock.
-    ///   - region: The region of the event; nil only for `configured` and `detectorPaused`.
+    /// Creates an event from its properties.
     public init(kind: Kind, at: Timestamp, region: RegionID? = nil) {
         self.kind = kind
         self.at = at
@@ -100,13 +95,7 @@ public struct Promotion: Sendable, Hashable {
     /// How long the old primary was closed before the promotion, in milliseconds; nil if the change took one step.
     public var closedMilliseconds: Int64?
 
-    /// Creates a promotion.
-    ///
-    /// - Parameters:
-    ///   - failed: The region that was the acting primary.
-    ///   - promoted: The region that is the acting primary now.
-    ///   - epoch: The new epoch.
-    ///   - events: The events of the change, in order.
+    /// Creates a promotion from its properties.
     public init(failed: RegionID, promoted: RegionID, epoch: UInt64, events: [FailoverEvent]) {
         self.failed = failed
         self.promoted = promoted

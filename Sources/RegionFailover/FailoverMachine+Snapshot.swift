@@ -14,14 +14,9 @@ extension FailoverMachine {
         /// The leases of this epoch, and the change of the acting primary that is under way.
         public var leases = LeaseRecord()
 
-        /// Creates a snapshot without checking it; ``FailoverMachine/init(restoring:)`` checks it.
+        /// Creates a snapshot from its properties; the regions can be in any order.
         ///
-        /// - Parameters:
-        ///   - configuration: The regions of the deployment, and the settings of their failover.
-        ///   - epoch: The fencing epoch.
-        ///   - time: The time of the last command.
-        ///   - lastTick: The time of the detector's last run; nil before the first.
-        ///   - regions: Every region's status, in any order.
+        /// This checks nothing: ``FailoverMachine/init(restoring:)`` does.
         public init(
             configuration: FailoverConfiguration,
             epoch: UInt64,

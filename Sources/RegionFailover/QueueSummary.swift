@@ -18,15 +18,7 @@ public struct QueueSummary: Sendable, Hashable {
     /// Whether replay to the region is paused.
     public var isPaused: Bool
 
-    /// Creates a summary.
-    ///
-    /// - Parameters:
-    ///   - entries: How many writes the region has not received.
-    ///   - bytes: Their payload, uncompressed, in bytes.
-    ///   - oldestMilliseconds: How long the oldest of them has waited, in milliseconds; 0 when there is none.
-    ///   - dead: The number of dead letters.
-    ///   - needsResync: Whether replay alone cannot bring the region up to date.
-    ///   - isPaused: Whether replay to the region is paused.
+    /// Creates a summary from its properties.
     public init(
         entries: UInt64 = 0,
         bytes: UInt64 = 0,

@@ -48,13 +48,7 @@ public struct RegionStatus: Sendable, Hashable {
     /// It is never later than the machine's time.
     public var lastSeen: Timestamp
 
-    /// Creates a status.
-    ///
-    /// - Parameters:
-    ///   - region: The region.
-    ///   - role: Its current role.
-    ///   - state: Its current health.
-    ///   - lastSeen: The time of its last heartbeat.
+    /// Creates a status from its properties.
     public init(region: RegionID, role: RegionRole, state: RegionState, lastSeen: Timestamp) {
         self.region = region
         self.role = role
