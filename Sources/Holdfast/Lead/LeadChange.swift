@@ -59,18 +59,16 @@ package struct LeadChange {
     {
         let number = try await execute(.failover(of: failed, kind, ifEpoch: ifEpoch)).settled.count
         let start = target.source.elapsedMilliseconds
-        var promotion: Promotion?
-        while promotion == nil {
+        while true {
             let machine = try target.present()
             guard machine.leases.closing?.number == number else {
                 // Somebody has said that the primary is off, or another process has waited long enough.
                 guard machine.actingPrimary != failed else { throw Self.overtaken(number, machine) }
-                promotion = Promotion(failed: failed, promoted: machine.actingPrimary, epoch: machine.epoch, events: [])
-                break
+                let done = Promotion(failed: failed, promoted: machine.actingPrimary, epoch: machine.epoch, events: [])
+                return timed(done, since: start)
             }
-            let left = target.leases.waitLeft(machine)
-            if left < 0 {
-                do throws(HoldfastError) { promotion = try await finish(number, of: failed) } catch {
+            if target.leases.waitLeft(machine) < 0 {
+                do throws(HoldfastError) { return timed(try await finish(number, of: failed), since: start) } catch {
                     guard error.attempted == "closing" else { throw error }
                 }
                 continue
@@ -84,9 +82,6 @@ package struct LeadChange {
                 )
             }
         }
-        guard var promotion else { preconditionFailure("the loop ends with a promotion") }
-        promotion.closedMilliseconds = target.source.elapsedMilliseconds - start
-        return promotion
     }
 
     /// Finishes the failover with this closing at once.
@@ -131,7 +126,7 @@ package struct LeadChange {
         do throws(HoldfastError) {
             return try await finishHandover(number, to: region, within: within)
         } catch {
-            // In a task of its own, since this one may be cancelled. If it fails, the deadline ends the closing.
+            // Withdraw in a new task, since this one may be cancelled. If that fails, the deadline ends the closing.
             await Task { [target, caller] in _ = try? await target.execute(.closing(.withdraw(number)), by: caller) }
                 .value
             throw error
@@ -162,7 +157,7 @@ package struct LeadChange {
         async throws(HoldfastError) -> Promotion
     {
         let start = target.source.elapsedMilliseconds
-        // The system's clock too, since the controller's may be one of a test that stands still.
+        // This deadline uses the system's clock, because a test can stop the controller's clock.
         var end: Int64?
         while true {
             let machine = try target.present()
@@ -177,9 +172,7 @@ package struct LeadChange {
             try await look(at: region, machine, &progress)
             if progress.stage == .target, progress.behind.entries == 0 {
                 do throws(HoldfastError) {
-                    var promotion = try await execute(.finish(number)).promotion
-                    promotion.closedMilliseconds = target.source.elapsedMilliseconds - start
-                    return promotion
+                    return timed(try await execute(.finish(number)).promotion, since: start)
                 } catch {
                     // Another write has come.
                     guard error.code == .replayPending else { throw error }
@@ -205,6 +198,13 @@ package struct LeadChange {
 
     private func execute(_ step: FailoverCommand.ClosingStep) async throws(HoldfastError) -> FailoverOutcome {
         try await target.execute(.closing(step), by: caller)
+    }
+
+    /// The promotion with the time for which the old primary was closed.
+    private func timed(_ promotion: Promotion, since start: Int64) -> Promotion {
+        var promotion = promotion
+        promotion.closedMilliseconds = target.source.elapsedMilliseconds - start
+        return promotion
     }
 
     private func progress(_ stage: LeadProgress.Stage, _ machine: FailoverMachine, since start: Int64) -> LeadProgress {
