@@ -119,13 +119,8 @@ public final class ReplayService: Sendable {
 
     /// Creates a service that sends by closures; nothing is sent before ``run()``.
     ///
-    /// The service cannot ask these regions whether they are there. So send their heartbeats yourself.
-    ///
-    /// - Parameters:
-    ///   - controller: The controller whose queues are sent. The service closes it only if
-    ///     ``RegionFailoverController/run()`` has ended before it at a graceful shutdown.
-    ///   - sinks: The sink of each region. Regions without a sink get nothing, and their queues grow.
-    ///   - graceMilliseconds: How long a send may still take after the beginning of a graceful shutdown.
+    /// The service cannot ask these regions whether they are there. So send their heartbeats yourself. The
+    /// parameters are those of the initializer for targets.
     @_disfavoredOverload  // So that HTTPSink's `sink` is a target here, not a closure.
     public convenience init(
         _ controller: RegionFailoverController,

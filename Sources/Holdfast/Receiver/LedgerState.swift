@@ -45,9 +45,7 @@ public struct LedgerState: ~Copyable {
 
     /// The value of a key, both as text in UTF-8; nil when there is none.
     ///
-    /// - Parameter key: The key; one that is empty or longer than ``keySizeMax`` has no value.
-    /// - Returns: The value; bytes that are not valid UTF-8 become U+FFFD.
-    /// - Throws: ``HoldfastError``, as for bytes.
+    /// The limits and errors are those for bytes. Bytes of the value that are not valid UTF-8 become U+FFFD.
     public func value(for key: String) throws(HoldfastError) -> String? {
         try value(for: Array(key.utf8)).map { String(decoding: $0, as: UTF8.self) }
     }
@@ -111,12 +109,7 @@ public struct LedgerState: ~Copyable {
         try put(Row.seal(value, key: key, in: LedgerTable.state), for: key, in: table)
     }
 
-    /// Sets the value of a key, both as text in UTF-8.
-    ///
-    /// - Parameters:
-    ///   - value: At most ``valueSizeMax`` bytes.
-    ///   - key: 1 to ``keySizeMax`` bytes.
-    /// - Throws: ``HoldfastError``, as for bytes.
+    /// Sets the value of a key, both as text in UTF-8; the limits and errors are those for bytes.
     public mutating func set(_ value: String, for key: String) throws(HoldfastError) {
         try set(Array(value.utf8), for: Array(key.utf8))
     }
@@ -132,11 +125,7 @@ public struct LedgerState: ~Copyable {
         return try delete(key, in: table)
     }
 
-    /// Removes a key and its value.
-    ///
-    /// - Parameter key: The key, as text in UTF-8.
-    /// - Returns: Whether it had a value.
-    /// - Throws: ``HoldfastError``, as for bytes.
+    /// Removes a key, as text in UTF-8, and its value; the result and the errors are those for bytes.
     @discardableResult
     public mutating func remove(_ key: String) throws(HoldfastError) -> Bool { try remove(Array(key.utf8)) }
 
