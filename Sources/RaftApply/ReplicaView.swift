@@ -20,12 +20,7 @@ extension ReplicatedController {
     public func view(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> ReplicaView {
         try await replica.wait(for: consistency)
         return try await replica.stateMachine.store.read { (view) throws(HoldfastError) in
-            var index: UInt64 = 0
-            if let fields = try view.row(RaftRows.appliedKey, in: .raft) {
-                index = try format("The applied index") { () throws(FormatError) in
-                    try RaftRows.Applied(decoding: fields.span).index
-                }
-            }
+            let index = try RaftRows.Applied.read(try view.row(RaftRows.appliedKey, in: .raft)).index
             let queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
             guard !queues.isEmpty else { return ReplicaView(index: index, machine: nil, queues: []) }
             let snapshot = try MachineRows.load(queues.map(\.region), rows: try view.machineRows())

@@ -35,7 +35,7 @@ extension FailoverStateMachine {
             term: digest.position.term,
             digest: digest.text,
             bytes: written.bytes,
-            checksum: ReplicaDigest.text(written.checksum)
+            checksum: written.checksum.bytes.hex
         )
     }
 
@@ -79,7 +79,7 @@ extension FailoverStateMachine {
             let file = place + "/data.mdb"
             try fetch(file)
             let written = try StoreSnapshot.checksum(file)
-            guard written.bytes == manifest.bytes, ReplicaDigest.text(written.checksum) == manifest.checksum else {
+            guard written.bytes == manifest.bytes, written.checksum.bytes.hex == manifest.checksum else {
                 throw Self.wrong("it has \(written.bytes) bytes, and its size or checksum is wrong")
             }
             try system { () throws(SystemError) in

@@ -287,10 +287,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             guard let fields = try view.row(RaftRows.sessionKey(id.session.bytes), in: .raft) else {
                 return .sessionExpired
             }
-            let session = try format("A session") { () throws(FormatError) in
-                try RaftRows.Session(decoding: fields.span)
-            }
-            guard id.sequence >= session.respondedBelow else { return .sessionExpired }
+            guard id.sequence >= (try RaftRows.Session.read(fields)).respondedBelow else { return .sessionExpired }
             return try view.row(RaftRows.outcomeKey(id.session.bytes, id.sequence), in: .raft).map { .executed($0) }
         }
     }
@@ -368,7 +365,7 @@ final class ReplicaHolder: Sendable {
         var machine: FailoverMachine?
 
         init(_ state: ReplicaState) {
-            applied = AppliedPosition(index: state.applied.index, term: state.applied.term)
+            applied = state.applied.position
             last = (state.applied.index, state.applied.command)
             time = state.applied.time
             version = state.applied.version

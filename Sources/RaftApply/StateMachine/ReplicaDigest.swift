@@ -10,14 +10,7 @@ struct ReplicaDigest: Sendable {
     var position: AppliedPosition
     var digest: Hash128
 
-    var text: String { Self.text(digest) }
-
-    static func text(_ digest: Hash128) -> String {
-        var bytes: [UInt8] = []
-        bytes.append(bigEndian: digest.high)
-        bytes.append(bigEndian: digest.low)
-        return bytes.hex
-    }
+    var text: String { digest.bytes.hex }
 
     /// The digest of a store as of its last commit.
     static func read(_ store: ReplayStore) async throws(HoldfastError) -> ReplicaDigest {
@@ -25,41 +18,24 @@ struct ReplicaDigest: Sendable {
     }
 
     init(_ view: borrowing StoreView) throws(HoldfastError) {
-        var applied = RaftRows.Applied()
-        if let fields = try view.row(RaftRows.appliedKey, in: .raft) {
-            applied = try format("The applied index") { () throws(FormatError) in
-                try RaftRows.Applied(decoding: fields.span)
-            }
-        }
-        let store = try StoreDigest(view).whole
-        var bytes: [UInt8] = []
-        for hash in [store, applied.sum] {
-            bytes.append(bigEndian: hash.high)
-            bytes.append(bigEndian: hash.low)
-        }
+        let applied = try RaftRows.Applied.read(try view.row(RaftRows.appliedKey, in: .raft))
+        var bytes = try StoreDigest(view).whole.bytes + applied.sum.bytes
         bytes.append(bigEndian: applied.index)
         bytes.append(bigEndian: applied.time.milliseconds)
         bytes.append(bigEndian: applied.version)
-        position = AppliedPosition(index: applied.index, term: applied.term)
+        position = applied.position
         digest = XXH3.hash128(bytes.span)
     }
 
     /// Verifies that the stored checksum of the sessions matches their rows.
     static func checkSum(_ view: borrowing StoreView) throws(HoldfastError) {
         var (sum, applied) = (Hash128.zero, RaftRows.Applied())
-        try view.scan(.raft) { (key, value) throws(HoldfastError) in
-            let (subject, fields) = try format("A row of 'raft'") { () throws(FormatError) in
-                (try RaftRows.subject(key), try Row.open(value, key: key, in: .raft))
-            }
+        try view.forEachRaftRow { (subject, key, fields) throws(HoldfastError) in
             switch subject {
-            case .applied:
-                applied = try format("The applied index") { () throws(FormatError) in
-                    try RaftRows.Applied(decoding: fields.span)
-                }
+            case .applied: applied = try RaftRows.Applied.read(fields)
             case .digest: break
             default: sum = sum &+ RaftRows.hash(key, fields)
             }
-            return true
         }
         guard sum == applied.sum else {
             throw HoldfastError(
@@ -72,12 +48,8 @@ struct ReplicaDigest: Sendable {
     /// The digests that were stored, by the index of the entry that stored them.
     static func stored(_ view: borrowing StoreView) throws(HoldfastError) -> [UInt64: String] {
         var digests: [UInt64: String] = [:]
-        try view.scan(.raft) { (key, value) throws(HoldfastError) in
-            let (subject, fields) = try format("A row of 'raft'") { () throws(FormatError) in
-                (try RaftRows.subject(key), try Row.open(value, key: key, in: .raft))
-            }
+        try view.forEachRaftRow { (subject, _, fields) in
             if case .digest(let index) = subject { digests[index] = fields.hex }
-            return true
         }
         return digests
     }

@@ -9,7 +9,7 @@ internal import ReplayStore
 ///
 /// Only the writer thread changes it. After an aborted transaction it is invalid, and the replica has stopped.
 struct ReplicaState: Sendable {
-    var applied = RaftRows.Applied()
+    var applied: RaftRows.Applied
     var sessions = SessionTable()
     /// The failover machine of the store; nil before the first command that configures the deployment.
     var failover: FailoverState?
@@ -18,12 +18,8 @@ struct ReplicaState: Sendable {
 
     /// Loads the state from the rows of a store.
     init(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
-        if let fields = try transaction.row(RaftRows.appliedKey, in: .raft) {
-            applied = try format("The applied index") { () throws(FormatError) in
-                try RaftRows.Applied(decoding: fields.span)
-            }
-            try Self.checkVersion(applied.version)
-        }
+        applied = try RaftRows.Applied.read(try transaction.row(RaftRows.appliedKey, in: .raft))
+        try Self.checkVersion(applied.version)
         try sessions.load(transaction)
         var digests: [UInt64] = []
         try transaction.scan(.raft) { (key, _) throws(HoldfastError) in
@@ -142,10 +138,7 @@ struct ReplicaState: Sendable {
         at index: UInt64,
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
-        var fields: [UInt8] = []
-        fields.append(bigEndian: digest.high)
-        fields.append(bigEndian: digest.low)
-        try transaction.put(fields, key: RaftRows.digestKey(index), in: .raft)
+        try transaction.put(digest.bytes, key: RaftRows.digestKey(index), in: .raft)
         digests.append(index)
         while digests.count > ReplicationLimits.digestsMax {
             try transaction.delete(RaftRows.digestKey(digests.removeFirst()), in: .raft)

@@ -37,15 +37,10 @@ struct SessionTable: Sendable {
     mutating func load(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
         sessions = [:]
         var loaded: [SessionID: Session] = [:]
-        try transaction.scan(.raft) { (key, value) throws(HoldfastError) in
-            let (subject, fields) = try format("A row of 'raft'") { () throws(FormatError) in
-                (try RaftRows.subject(key), try Row.open(value, key: key, in: .raft))
-            }
+        try transaction.forEachRaftRow { (subject, _, fields) throws(HoldfastError) in
             switch subject {
             case .session(let bytes):
-                let row = try format("A session") { () throws(FormatError) in
-                    try RaftRows.Session(decoding: fields.span)
-                }
+                let row = try RaftRows.Session.read(fields)
                 // The scan may have read parts and outcomes of this session before.
                 loaded[SessionID(bytes), default: Session(row: row)].row = row
             case .outcome(let bytes, let sequence):
@@ -54,7 +49,6 @@ struct SessionTable: Sendable {
                 loaded[SessionID(bytes), default: .unread].parts[sequence, default: []].insert(part)
             case .applied, .digest: break
             }
-            return true
         }
         sessions = loaded
     }
