@@ -10,7 +10,7 @@ internal import ReplayStore
 /// Only the writer thread changes it. After an aborted transaction it is invalid, and the replica has stopped.
 struct ReplicaState: Sendable {
     var applied: RaftRows.Applied
-    var sessions = SessionTable()
+    var sessions: SessionTable
     /// The failover machine of the store; nil before the first command that configures the deployment.
     var failover: FailoverState?
     /// The indices of the digests that are kept, in order.
@@ -20,7 +20,7 @@ struct ReplicaState: Sendable {
     init(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
         applied = try RaftRows.Applied.read(try transaction.row(RaftRows.appliedKey, in: .raft))
         try Self.checkVersion(applied.version)
-        try sessions.load(transaction)
+        sessions = try SessionTable(transaction, applied)
         var digests: [UInt64] = []
         try transaction.scan(.raft) { (key, _) throws(HoldfastError) in
             if case .digest(let index)? = try? RaftRows.subject(key) { digests.append(index) }
@@ -52,7 +52,8 @@ struct ReplicaState: Sendable {
 
     /// Writes the applied index and the changed sessions in the transaction of their entries.
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
-        try sessions.store(&transaction, &applied)
+        try sessions.store(&transaction)
+        (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
         failover = transaction.core.failover
     }
@@ -86,19 +87,14 @@ struct ReplicaState: Sendable {
         (applied.time, applied.hasTime) = (now, true)
         if envelope.kind == CommandEnvelope.openSession {
             let session = SessionID(index: index, nonce: envelope.id.session.nonce)
-            try sessions.open(session, &transaction, &applied)
+            try sessions.open(session, &transaction)
             return .executed(FailoverOutcome.done.row.encoded())
         }
-        switch try sessions.find(envelope, at: index, &transaction, &applied) {
-        case .new: break
-        case .executed(let outcome): return .executed(outcome.encoded())
-        case .expired: return .sessionExpired
-        case .overloaded: return .overloaded
-        }
+        if let known = try sessions.find(envelope, at: index, &transaction) { return known }
         var payload = envelope.payload
         if envelope.parts > 1 {
             guard envelope.id.part == envelope.parts - 1 else {
-                return try sessions.stage(envelope, &transaction, &applied) ? .staged : .overloaded
+                return try sessions.stage(envelope, &transaction) ? .staged : .overloaded
             }
             guard let whole = try sessions.assemble(envelope, transaction) else { return .partMissing }
             payload = whole
@@ -111,7 +107,7 @@ struct ReplicaState: Sendable {
         } else {
             outcome = try run(envelope, payload, now, &transaction).row
         }
-        try sessions.keep(outcome, of: envelope.id, &transaction, &applied)
+        try sessions.keep(outcome, of: envelope.id, &transaction)
         return .executed(outcome.encoded())
     }
 

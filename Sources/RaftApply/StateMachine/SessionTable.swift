@@ -20,93 +20,80 @@ struct SessionTable: Sendable {
     }
 
     private var sessions: [SessionID: Session] = [:]
-
-    /// What the session knows of a command before it is executed.
-    enum Finding: Sendable {
-        /// The command must be executed.
-        case new
-        /// The command was executed before, with this outcome.
-        case executed(RaftRows.Outcome)
-        case expired
-        case overloaded
-    }
-
-    // MARK: Loading
+    /// The checksum of the sessions' rows; the row of the applied index stores it.
+    private(set) var sum: Hash128
+    /// The bytes of all stored parts; the same row stores them.
+    private(set) var stagedBytes: UInt64
 
     /// Loads the sessions from the rows of a store.
-    mutating func load(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
-        sessions = [:]
-        var loaded: [SessionID: Session] = [:]
+    init(_ transaction: borrowing StoreTransaction, _ applied: RaftRows.Applied) throws(HoldfastError) {
+        (sum, stagedBytes) = (applied.sum, applied.stagedBytes)
         try transaction.forEachRaftRow { (subject, _, fields) throws(HoldfastError) in
             switch subject {
             case .session(let bytes):
                 let row = try RaftRows.Session.read(fields)
                 // The scan may have read parts and outcomes of this session before.
-                loaded[SessionID(bytes), default: Session(row: row)].row = row
+                sessions[SessionID(bytes), default: .unread].row = row
             case .outcome(let bytes, let sequence):
-                loaded[SessionID(bytes), default: .unread].outcomes.insert(sequence)
+                sessions[SessionID(bytes), default: .unread].outcomes.insert(sequence)
             case .part(let bytes, let sequence, let part):
-                loaded[SessionID(bytes), default: .unread].parts[sequence, default: []].insert(part)
+                sessions[SessionID(bytes), default: .unread].parts[sequence, default: []].insert(part)
             case .applied, .digest: break
             }
         }
-        sessions = loaded
     }
 
     // MARK: Commands
 
     /// Opens a session; if there are too many, deletes the one that was not used for the longest time.
-    mutating func open(
-        _ session: SessionID,
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
-    ) throws(HoldfastError) {
+    mutating func open(_ session: SessionID, _ transaction: inout StoreTransaction) throws(HoldfastError) {
         if sessions.count >= ReplicationLimits.sessionsMax,
             let oldest = sessions.min(by: { ($0.value.row.lastIndex, $0.key) < ($1.value.row.lastIndex, $1.key) })
         {
-            try forget(oldest.key, below: .max, &transaction, &applied)
-            try delete(RaftRows.sessionKey(oldest.key.bytes), &transaction, &applied)
+            try forget(oldest.key, below: .max, &transaction)
+            try delete(RaftRows.sessionKey(oldest.key.bytes), &transaction)
             sessions[oldest.key] = nil
         }
         let row = RaftRows.Session(respondedBelow: 1, lastIndex: session.index)
         sessions[session] = Session(row: row)
-        try put(row.encoded(), RaftRows.sessionKey(session.bytes), &transaction, &applied)
+        try put(row.encoded(), RaftRows.sessionKey(session.bytes), &transaction)
     }
 
-    /// Records that a command has arrived, and returns what its session knows of it.
+    /// Records that a command has arrived, and returns its outcome; nil if the command must be executed.
     mutating func find(
         _ envelope: CommandEnvelope,
         at index: UInt64,
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
-    ) throws(HoldfastError) -> Finding {
+        _ transaction: inout StoreTransaction
+    ) throws(HoldfastError) -> ProposalOutcome? {
         let id = envelope.id
-        guard sessions[id.session] != nil else { return .expired }
+        guard sessions[id.session] != nil else { return .sessionExpired }
         sessions[id.session]?.row.lastIndex = index
         sessions[id.session]?.isChanged = true
-        try forget(id.session, below: envelope.respondedBelow, &transaction, &applied)
-        guard let session = sessions[id.session], id.sequence >= session.row.respondedBelow else { return .expired }
+        try forget(id.session, below: envelope.respondedBelow, &transaction)
+        guard let session = sessions[id.session], id.sequence >= session.row.respondedBelow else {
+            return .sessionExpired
+        }
         if session.outcomes.contains(id.sequence) {
             let key = RaftRows.outcomeKey(id.session.bytes, id.sequence)
             guard let fields = try transaction.row(key, in: .raft) else { throw Self.missing(key) }
-            return .executed(
-                try format("An outcome") { () throws(FormatError) in try RaftRows.Outcome(decoding: fields.span) }
-            )
+            let outcome = try format("An outcome") { () throws(FormatError) in
+                try RaftRows.Outcome(decoding: fields.span)
+            }
+            return .executed(outcome.encoded())
         }
         let isInside = id.sequence - session.row.respondedBelow < ReplicationLimits.sessionWindow
-        return isInside ? .new : .overloaded
+        return isInside ? nil : .overloaded
     }
 
     /// Stores the outcome of a command, and deletes its parts.
     mutating func keep(
         _ outcome: RaftRows.Outcome,
         of id: ProposalID,
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
+        _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
-        try removeParts(of: id.sequence, id.session, &transaction, &applied)
+        try removeParts(of: id.sequence, id.session, &transaction)
         let key = RaftRows.outcomeKey(id.session.bytes, id.sequence)
-        try put(outcome.encoded(), key, &transaction, &applied)
+        try put(outcome.encoded(), key, &transaction)
         sessions[id.session]?.outcomes.insert(id.sequence)
     }
 
@@ -115,16 +102,15 @@ struct SessionTable: Sendable {
     /// Stores a part of a command; false if too many bytes of parts are stored.
     mutating func stage(
         _ envelope: CommandEnvelope,
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
+        _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> Bool {
         let id = envelope.id
         if sessions[id.session]?.parts[id.sequence]?.contains(id.part) == true { return true }
         let bytes = UInt64(envelope.payload.count)
-        guard applied.stagedBytes + bytes <= UInt64(ReplicationLimits.stagedBytesMax) else { return false }
+        guard stagedBytes + bytes <= UInt64(ReplicationLimits.stagedBytesMax) else { return false }
         let key = RaftRows.partKey(id.session.bytes, id.sequence, id.part)
-        try put(envelope.payload, key, &transaction, &applied)
-        applied.stagedBytes += bytes
+        try put(envelope.payload, key, &transaction)
+        stagedBytes += bytes
         sessions[id.session]?.parts[id.sequence, default: []].insert(id.part)
         return true
     }
@@ -149,28 +135,25 @@ struct SessionTable: Sendable {
     private mutating func removeParts(
         of sequence: UInt64,
         _ session: SessionID,
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
+        _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
         guard let parts = sessions[session]?.parts.removeValue(forKey: sequence) else { return }
         for part in parts.sorted() {
             let key = RaftRows.partKey(session.bytes, sequence, part)
-            applied.stagedBytes -= UInt64(try delete(key, &transaction, &applied).count)
+            let fields = try delete(key, &transaction)
+            stagedBytes -= UInt64(fields.count)
         }
     }
 
     // MARK: Rows
 
     /// Writes the rows of the sessions that changed.
-    mutating func store(
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
-    ) throws(HoldfastError) {
+    mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
         for id in sessions.keys.sorted() {
             guard let session = sessions[id], session.isChanged else { continue }
             let key = RaftRows.sessionKey(id.bytes)
-            try remove(key, &transaction, &applied)
-            try put(session.row.encoded(), key, &transaction, &applied)
+            try remove(key, &transaction)
+            try put(session.row.encoded(), key, &transaction)
             sessions[id]?.isChanged = false
         }
     }
@@ -179,49 +162,45 @@ struct SessionTable: Sendable {
     private mutating func forget(
         _ id: SessionID,
         below sequence: UInt64,
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
+        _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
         guard let session = sessions[id], sequence > session.row.respondedBelow else { return }
         for outcome in session.outcomes.filter({ $0 < sequence }).sorted() {
-            try delete(RaftRows.outcomeKey(id.bytes, outcome), &transaction, &applied)
+            try delete(RaftRows.outcomeKey(id.bytes, outcome), &transaction)
             sessions[id]?.outcomes.remove(outcome)
         }
         for staged in session.parts.keys.filter({ $0 < sequence }).sorted() {
-            try removeParts(of: staged, id, &transaction, &applied)
+            try removeParts(of: staged, id, &transaction)
         }
         sessions[id]?.row.respondedBelow = sequence
     }
 
-    private func put(
+    private mutating func put(
         _ fields: [UInt8],
         _ key: [UInt8],
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
+        _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
         try transaction.put(fields, key: key, in: .raft)
-        applied.sum = applied.sum &+ RaftRows.hash(key, fields)
+        sum = sum &+ RaftRows.hash(key, fields)
     }
 
     /// Subtracts a row from the checksum of the sessions; the caller overwrites or deletes the row.
     @discardableResult
-    private func remove(
+    private mutating func remove(
         _ key: [UInt8],
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
+        _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> [UInt8] {
         guard let fields = try transaction.row(key, in: .raft) else { throw Self.missing(key) }
-        applied.sum = applied.sum &- RaftRows.hash(key, fields)
+        sum = sum &- RaftRows.hash(key, fields)
         return fields
     }
 
     @discardableResult
-    private func delete(
+    private mutating func delete(
         _ key: [UInt8],
-        _ transaction: inout StoreTransaction,
-        _ applied: inout RaftRows.Applied
+        _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> [UInt8] {
-        let fields = try remove(key, &transaction, &applied)
+        let fields = try remove(key, &transaction)
         try transaction.delete(key, in: .raft)
         return fields
     }
