@@ -64,19 +64,17 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             )
             try directory.setAside(name)
         }
-        let name: String
         let opened: Opened
-        if let current = try directory.current() {
-            name = current
+        if let name = try directory.current() {
             opened = try await Self.open(directory, name, .existing, cluster, options)
         } else {
-            name = try directory.nextName()
+            let name = try directory.nextName()
             let id = Self.storeID(of: cluster)
             let created = Timestamp(milliseconds: System.wallMilliseconds)
             opened = try await Self.open(directory, name, .new(id, created: created), cluster, options)
             try directory.point(to: name)
         }
-        directory.removeOthers(than: name)
+        directory.removeOthers(than: opened.name)
         return FailoverStateMachine(directory, cluster, options, opened)
     }
 
@@ -147,16 +145,16 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     public var failure: HoldfastError? { opened.withLock { $0.failure } }
 
     /// The last entry whose effects are visible to reads.
-    public var applied: AppliedPosition { holder.published.applied }
+    public var applied: AppliedPosition { holder.published.applied.position }
 
     /// The failover machine as of the last entry applied; nil before the deployment is configured.
     public var machine: FailoverMachine? { holder.published.machine }
 
     /// The log's time: the latest time of any command.
-    public var time: Timestamp { holder.published.time }
+    public var time: Timestamp { holder.published.applied.time }
 
     /// The version of the commands that the log uses.
-    var version: UInt32 { holder.published.version }
+    var version: UInt32 { holder.published.applied.version }
 
     /// The statistics of every queue, sorted by the bytes of the region's name.
     ///
@@ -212,15 +210,12 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     ) async throws(HoldfastError) -> [AppliedEntry] {
         var results: [AppliedEntry] = []
         var batch = Batch()
-        var last = holder.published.last
+        var last = holder.published.applied
         for entry in entries {
             let command = XXH3.hash128(entry.command.span)
             guard entry.index > last.index else {
-                guard entry.index < last.index || command == last.command else {
-                    results += try await batch.commit(to: store, holder)
-                    throw Self.conflict(entry.index)
-                }
                 results += try await batch.commit(to: store, holder)
+                guard entry.index < last.index || command == last.command else { throw Self.conflict(entry.index) }
                 results.append(AppliedEntry(index: entry.index, id: nil, outcome: .skipped))
                 continue
             }
@@ -238,7 +233,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             }
             let digest = isDigest ? try await ReplicaDigest.read(store).digest : nil
             batch.add(entry, envelope, digest)
-            last = (entry.index, command)
+            (last.index, last.command) = (entry.index, command)
         }
         return results + (try await batch.commit(to: store, holder))
     }
@@ -314,13 +309,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
 /// Entries that are applied in one transaction.
 private struct Batch: Sendable {
-    struct Item: Sendable {
-        var entry: LogEntry
-        var envelope: CommandEnvelope
-        var digest: Hash128?
-    }
-
-    private(set) var entries: [Item] = []
+    private(set) var entries: [ReplicaHolder.Item] = []
     private(set) var bytes = 0
     /// Whether the caller's thread can apply the entries.
     ///
@@ -330,7 +319,7 @@ private struct Batch: Sendable {
     }
 
     mutating func add(_ entry: LogEntry, _ envelope: CommandEnvelope, _ digest: Hash128?) {
-        entries.append(Item(entry: entry, envelope: envelope, digest: digest))
+        entries.append((entry, envelope, digest))
         bytes += entry.command.count
     }
 
@@ -342,12 +331,9 @@ private struct Batch: Sendable {
         guard !entries.isEmpty else { return [] }
         let (items, isShort) = (entries, isShort)
         self = Batch()
-        let applied = try await store.transact(
-            adding: items.map(\.entry.command.count),
-            isShort: isShort
-        ) {
+        let applied = try await store.transact(adding: items.map(\.entry.command.count), isShort: isShort) {
             (transaction) throws(HoldfastError) in
-            try holder.execute(items.map { ($0.entry, $0.envelope, $0.digest) }, &transaction)
+            try holder.execute(items, &transaction)
         }
         holder.publish()
         return applied
@@ -356,19 +342,15 @@ private struct Batch: Sendable {
 
 /// The state of a replica: the writer thread's copy, and the copy that readers see.
 final class ReplicaHolder: Sendable {
+    typealias Item = (entry: LogEntry, envelope: CommandEnvelope, digest: Hash128?)
+
     /// The copy that readers see, as of the last commit.
     struct Published: Sendable {
-        var applied: AppliedPosition
-        var last: (index: UInt64, command: Hash128)
-        var time: Timestamp
-        var version: UInt32
+        var applied: RaftRows.Applied
         var machine: FailoverMachine?
 
         init(_ state: ReplicaState) {
-            applied = state.applied.position
-            last = (state.applied.index, state.applied.command)
-            time = state.applied.time
-            version = state.applied.version
+            applied = state.applied
             machine = state.failover?.committed
         }
     }
@@ -383,10 +365,7 @@ final class ReplicaHolder: Sendable {
 
     var published: Published { visible.withLock { $0 } }
 
-    func execute(
-        _ items: [(entry: LogEntry, envelope: CommandEnvelope, digest: Hash128?)],
-        _ transaction: inout StoreTransaction
-    ) throws(HoldfastError) -> [AppliedEntry] {
+    func execute(_ items: [Item], _ transaction: inout StoreTransaction) throws(HoldfastError) -> [AppliedEntry] {
         try working.withLock { (state) throws(HoldfastError) in
             var results: [AppliedEntry] = []
             results.reserveCapacity(items.count)
