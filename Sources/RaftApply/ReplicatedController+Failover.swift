@@ -129,9 +129,7 @@ extension ReplicatedController {
     /// - Throws: `HoldfastError` with `notConfigured`, or the errors of ``view(_:)``.
     public func plan(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> FailoverPlan {
         let view = try await view(consistency)
-        guard let machine = view.machine else {
-            throw HoldfastError(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
-        }
+        guard let machine = view.machine else { throw .noDeployment }
         return machine.plan(view.queues, now: replica.clock.now.time, version: replica.stateMachine.version)
     }
 }

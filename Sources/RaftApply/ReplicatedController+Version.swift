@@ -73,7 +73,7 @@ extension ReplicatedController {
             do {
                 try await source.sleep(milliseconds: min(max(1, options.maintenanceMilliseconds / 4), 250))
             } catch {
-                throw HoldfastError(code: .cancelled, message: "The task was cancelled before anything was proposed.")
+                throw HoldfastError.notProposed
             }
         }
     }

@@ -202,9 +202,7 @@ public final class ReplicatedController: Sendable {
     /// - Throws: `HoldfastError` with `notConfigured`, or the errors of ``Replica/wait(for:)``.
     public func machine(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> FailoverMachine {
         try await replica.wait(for: consistency)
-        guard let machine = replica.stateMachine.machine else {
-            throw HoldfastError(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
-        }
+        guard let machine = replica.stateMachine.machine else { throw .noDeployment }
         return machine
     }
 

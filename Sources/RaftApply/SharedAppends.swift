@@ -71,7 +71,7 @@ final class SharedAppends: Sendable {
         }
         let error =
             hasWaited
-            ? HoldfastError(code: .cancelled, message: "The task was cancelled before anything was proposed.")
+            ? HoldfastError.notProposed
             : HoldfastError(
                 code: .outcomeUnknown,
                 message:

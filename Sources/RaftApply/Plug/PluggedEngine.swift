@@ -82,7 +82,7 @@ final class PluggedEngine: ConsensusEngine {
             do throws(HoldfastError) {
                 return try await read()
             } catch {
-                guard error.code == .logUnavailable || error.code == .outcomeUnknown else { throw error }
+                guard error.isOutage else { throw error }
                 guard !Task.isCancelled, source.elapsedMilliseconds < end else {
                     throw HoldfastError(code: .logUnavailable, message: "The read was not confirmed. \(error.message)")
                 }

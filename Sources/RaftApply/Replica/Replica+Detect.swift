@@ -12,9 +12,7 @@ extension Replica {
     /// the log for a while, it cannot report them. Then it refuses heartbeats, so that the region sends them to another
     /// replica.
     func hear(_ region: RegionID) throws(HoldfastError) -> Bool {
-        guard let machine = stateMachine.machine else {
-            throw HoldfastError(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
-        }
+        guard let machine = stateMachine.machine else { throw .noDeployment }
         let status: RegionStatus
         do throws(FailoverError) {
             status = try machine.status(of: region)

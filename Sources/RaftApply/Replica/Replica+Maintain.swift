@@ -14,9 +14,7 @@ extension Replica {
                 try await tellOthers(digests)
                 try await compareDigests(digests)
             } catch {
-                guard error.code == .logUnavailable || error.code == .outcomeUnknown else {
-                    return stateMachine.stop(error)
-                }
+                guard error.isOutage else { return stateMachine.stop(error) }
             }
             // Throws only if the task is cancelled, which ends the loop.
             try? await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)
@@ -192,7 +190,7 @@ extension Replica {
             try await trim(log, members, hasTransport: hasTransport)
             trimming.withLock { $0 = Trimming() }
         } catch {
-            guard error.code == .logUnavailable || error.code == .outcomeUnknown else { throw error }
+            guard error.isOutage else { throw error }
             guard trimming.withLock({ $0.failed(error, at: now) }) else { return }
             options.logger.warning(
                 "The log cannot be trimmed, and grows; it is tried again",

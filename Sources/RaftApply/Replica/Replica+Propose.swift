@@ -111,7 +111,7 @@ package final class ReplicaSession: Sendable {
         do {
             try await opening.take()
         } catch {
-            throw HoldfastError(code: .cancelled, message: "The task was cancelled before anything was proposed.")
+            throw HoldfastError.notProposed
         }
         defer { opening.give() }
         if let session = state.withLock({ $0.session }) { return session }
@@ -204,10 +204,7 @@ extension Replica {
                 return try await attempt(kind, parts, id, respondedBelow, leadership, since: started)
             } catch {
                 mayBeThere = mayBeThere || error.code == .outcomeUnknown
-                guard error.code == .outcomeUnknown || error.code == .logUnavailable || error.code == .partMissing
-                else {
-                    throw error
-                }
+                guard error.isOutage || error.code == .partMissing else { throw error }
                 let left = options.proposalMilliseconds - (clock.source.elapsedMilliseconds - started)
                 guard left > 0, !Task.isCancelled else {
                     guard mayBeThere, error.code != .outcomeUnknown else { throw error }

@@ -233,9 +233,7 @@ extension Replica {
                 }
                 wait = Backoff()
             } catch {
-                guard error.code == .logUnavailable || error.code == .outcomeUnknown else {
-                    return stateMachine.stop(error)
-                }
+                guard error.isOutage else { return stateMachine.stop(error) }
                 if outage.turn() != nil {
                     options.logger.warning("The log cannot be reached", metadata: ["holdfast.error": "\(error)"])
                 }

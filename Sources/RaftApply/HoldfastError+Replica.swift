@@ -1,0 +1,9 @@
+internal import ReplayStore
+
+extension HoldfastError {
+    static let noDeployment = Self(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
+    static let notProposed = Self(code: .cancelled, message: "The task was cancelled before anything was proposed.")
+
+    /// Whether the engine has not answered, so that a later call may succeed.
+    var isOutage: Bool { code == .logUnavailable || code == .outcomeUnknown }
+}
