@@ -31,8 +31,8 @@ final class ProposalTable: Sendable {
         var next: UInt64 = 0
         /// Whether a task ends the waits whose time is up.
         var isTimed = false
-        var isEnded = false
-        var failure: HoldfastError?
+        /// The answer to all waits after the replica has stopped.
+        var ending: Answer?
     }
 
     private let state = Lock(State())
@@ -89,23 +89,20 @@ final class ProposalTable: Sendable {
     }
 
     /// Makes all waiting callers propose again.
-    func askAgain() { finish { .again } }
+    func askAgain() { finish(.again) }
 
     /// Ends all waits, because the replica applies nothing more.
     func end(with failure: HoldfastError?) {
-        state.withLock { state in
-            state.isEnded = true
-            state.failure = failure
-        }
-        finish { .ended(failure) }
+        state.withLock { $0.ending = .ended(failure) }
+        finish(.ended(failure))
     }
 
-    private func finish(_ answer: () -> Answer) {
+    private func finish(_ answer: Answer) {
         let waiting = state.withLock { state in
             defer { state.waiting = [:] }
             return state.waiting
         }
-        for waiter in waiting.values { waiter.continuation.resume(returning: answer()) }
+        for waiter in waiting.values { waiter.continuation.resume(returning: answer) }
     }
 
     /// Waits for the outcome of a proposal, after `expect(_:)`.
@@ -120,7 +117,7 @@ final class ProposalTable: Sendable {
             await withCheckedContinuation { continuation in
                 let (now, isTimed) = state.withLock { state -> (Answer?, Bool) in
                     if let outcome = state.early.removeValue(forKey: id) { return (.outcome(outcome), true) }
-                    if state.isEnded { return (.ended(state.failure), true) }
+                    if let ending = state.ending { return (ending, true) }
                     if Task.isCancelled { return (.timeout, true) }
                     state.waiting[id] = Waiter(number: number, deadline: deadline, continuation: continuation)
                     defer { state.isTimed = true }

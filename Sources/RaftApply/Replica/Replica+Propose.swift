@@ -8,8 +8,8 @@ package import ReplayStore
 ///
 /// The session is opened at the first command, and again if the replicas have deleted it.
 ///
-/// That of a leader is different on an engine that cannot check in its log whether a member still leads. There, the next
-/// leader ends it, and then it stays ended: see ``takeOver()``.
+/// Some engines cannot check in their log whether a member still leads. There, each leader ends the sessions of earlier
+/// leaders, and they stay ended: see ``takeOver()``.
 package final class ReplicaSession: Sendable {
     private struct State: Sendable {
         var session: SessionID?
@@ -53,7 +53,6 @@ package final class ReplicaSession: Sendable {
 
     /// Executes a command on every replica, and returns its outcome; throws if the command was refused.
     package func execute(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
-        let (replica, leadership) = (replica, leadership)
         let outcome = try await run { (id, respondedBelow) async throws(HoldfastError) in
             try await replica.propose(command, as: id, respondedBelow: respondedBelow, while: leadership).outcome
         }
@@ -63,9 +62,10 @@ package final class ReplicaSession: Sendable {
 
     /// Makes every replica store its digest at one entry, and returns the index of that entry.
     package func checkDigest() async throws(HoldfastError) -> UInt64 {
-        let (replica, leadership) = (replica, leadership)
-        return try await run { (id, respondedBelow) async throws(HoldfastError) in
-            try await replica.checkDigest(as: id, respondedBelow: respondedBelow, while: leadership)
+        try await run { (id, respondedBelow) async throws(HoldfastError) in
+            let index = try await replica.send(CommandEnvelope.checkDigest, [], id, respondedBelow, leadership).index
+            // If the command is in the log more than once, it was executed at its first index.
+            return try await replica.stateMachine.storedDigests().keys.filter { $0 <= index }.max() ?? index
         }
     }
 
@@ -116,10 +116,7 @@ package final class ReplicaSession: Sendable {
         defer { opening.give() }
         if let session = state.withLock({ $0.session }) { return session }
         let session = try await replica.openSession(ofLeader: endsWithLead)
-        state.withLock { state in
-            state = State()
-            state.session = session
-        }
+        state.withLock { $0 = State(session: session) }
         return session
     }
 }
@@ -146,24 +143,13 @@ extension Replica {
         try await send(command.kind, command.encoded(), id, respondedBelow, leadership)
     }
 
-    /// Opens a session; that of a leader can be recognized.
+    /// Opens a session; a leader's session gets a nonce by which later leaders recognize it.
     package func openSession(ofLeader isOfLeader: Bool = false) async throws(HoldfastError) -> SessionID {
         let nonces = SessionID.leaderNonces
         let nonce = isOfLeader ? UInt64.random(in: nonces) : UInt64.random(in: 1..<nonces.lowerBound)
         let id = ProposalID(session: SessionID(index: 0, nonce: nonce), sequence: 0)
         let index = try await send(CommandEnvelope.openSession, [], id, 0, nil).index
         return SessionID(index: index, nonce: nonce)
-    }
-
-    /// Makes every replica store its digest at the same entry of the log.
-    package func checkDigest(
-        as id: ProposalID,
-        respondedBelow: UInt64,
-        while leadership: Leadership?
-    ) async throws(HoldfastError) -> UInt64 {
-        let index = try await send(CommandEnvelope.checkDigest, [], id, respondedBelow, leadership).index
-        // If the command is in the log more than once, it was executed at its first index.
-        return try await stateMachine.storedDigests().keys.filter { $0 <= index }.max() ?? index
     }
 
     func send(
