@@ -216,6 +216,18 @@ public final class ReplicatedController: Sendable {
         return try await replica.stateMachine.statistics()
     }
 
+    /// The settings for the replay of a region's queue.
+    ///
+    /// - Throws: `HoldfastError`: the errors of ``Replica/wait(for:)``, `unknownRegion`, `needsSnapshot`, `closed`,
+    ///   `damaged` or `ioFailed`.
+    public func replaySettings(
+        for region: RegionID,
+        _ consistency: ReadConsistency = .linearizable
+    ) async throws(HoldfastError) -> ReplaySettings {
+        try await replica.wait(for: consistency)
+        return try await replica.stateMachine.store.replaySettings(for: region)
+    }
+
     /// The recorded events, oldest first.
     ///
     /// Changes of the primary, of regions' states and of the configuration are kept longer than other events: see

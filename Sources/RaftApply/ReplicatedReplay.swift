@@ -47,23 +47,18 @@ extension ReplayService {
 /// The queues of a replica: reads are local, and changes go through the log.
 struct ReplicatedQueues: StoreQueues {
     let controller: ReplicatedController
-    let replica: Replica
     /// Called with each change of the acting primary that a client of the control socket has caused.
     var promoted: (@Sendable (Promotion) -> Void)?
 
-    init(_ controller: ReplicatedController) {
-        self.controller = controller
-        replica = controller.replica
-    }
+    init(_ controller: ReplicatedController) { self.controller = controller }
 
+    var replica: Replica { controller.replica }
     var store: ReplayStore { replica.stateMachine.store }
     var board: ReplayBoard { replica.board }
     var source: any TimeSource { replica.clock.source }
     var now: Timestamp { replica.clock.now.time }
-    var regions: [RegionID] { replica.stateMachine.machine?.configuration.regions ?? [] }
-    var suspectAfterMilliseconds: Int64 {
-        replica.stateMachine.machine?.configuration.suspectAfterMilliseconds ?? 1000
-    }
+    var regions: [RegionID] { machine?.configuration.regions ?? [] }
+    var suspectAfterMilliseconds: Int64 { machine?.configuration.suspectAfterMilliseconds ?? 1000 }
 
     func execute(
         _ command: FailoverCommand,
@@ -74,7 +69,7 @@ struct ReplicatedQueues: StoreQueues {
 
     func heard(from region: RegionID) async {
         // Wake the replay in any case, because a primary that is back gets its queue too.
-        guard region != replica.stateMachine.machine?.actingPrimary else { return store.heartbeats.wake(region) }
+        guard region != machine?.actingPrimary else { return store.heartbeats.wake(region) }
         // Ignore an error: the next delivery or probe tries again.
         _ = try? await controller.heartbeat(region)
     }

@@ -1,3 +1,5 @@
+private import ReplayFormat
+
 /// One entry of a replicated log: a command and its index.
 public struct LogEntry: Sendable, Hashable {
     /// The position in the log, which rises from entry to entry, with gaps for records that are not commands.
@@ -51,7 +53,7 @@ public struct SessionID: Sendable, Hashable, Comparable, CustomStringConvertible
     }
 
     /// 32 hexadecimal digits.
-    public var description: String { Self.hex(index) + Self.hex(nonce) }
+    public var description: String { hexadecimal(index) + hexadecimal(nonce) }
 
     /// Parses the 32 digits; nil if the text has another form.
     public init?(_ text: String) {
@@ -63,11 +65,6 @@ public struct SessionID: Sendable, Hashable, Comparable, CustomStringConvertible
 
     /// Compares the index, then the nonce, which is also the order of the encoded bytes.
     public static func < (lhs: Self, rhs: Self) -> Bool { (lhs.index, lhs.nonce) < (rhs.index, rhs.nonce) }
-
-    private static func hex(_ value: UInt64) -> String {
-        let digits = String(value, radix: 16)
-        return String(repeating: "0", count: 16 - digits.count) + digits
-    }
 }
 
 /// Identifies one command; a retry uses the same identity, so that the command is executed once.

@@ -75,8 +75,7 @@ extension Replica {
             )
         }
         options.logger.notice("Fetching a snapshot", metadata: ["holdfast.index": "\(manifest.index)"])
-        let scratch = try stateMachine.directory.scratch("fetched")
-        try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
+        let scratch = try stateMachine.directory.makeScratch("fetched")
         defer { try? FileSystem.removeTree(scratch) }
         try await transport.fetch(manifest, to: scratch + "/snapshot")
         do throws(HoldfastError) {

@@ -166,8 +166,7 @@ extension Replica {
 
     /// Writes a snapshot, offers it to the other members, and publishes its manifest.
     package func publishSnapshot(through transport: any SnapshotTransport) async throws(HoldfastError) {
-        let scratch = try stateMachine.directory.scratch("offered-\(UInt64.random(in: 0...(.max)))")
-        try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
+        let scratch = try stateMachine.directory.makeScratch("offered-\(UInt64.random(in: 0...(.max)))")
         defer { try? FileSystem.removeTree(scratch) }
         var manifest = try await stateMachine.writeSnapshot(to: scratch + "/snapshot")
         manifest.member = options.name

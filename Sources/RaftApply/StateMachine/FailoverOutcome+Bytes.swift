@@ -78,16 +78,12 @@ extension FailoverOutcome {
             for _ in 0..<(try reader.number(UInt16.self, "receipts")) { receipts.append(try reader.appendReceipt()) }
             return .appended(receipts)
         case 4:
-            let region = try reader.region("region")
-            let acknowledged = try reader.number(UInt64.self, "acknowledged")
-            let gone = try reader.number(UInt64.self, "gone before")
-            let remaining = try reader.number(UInt64.self, "remaining")
             return .acknowledged(
                 AcknowledgeReceipt(
-                    region: region,
-                    acknowledged: acknowledged,
-                    goneBefore: gone,
-                    remaining: remaining,
+                    region: try reader.region("region"),
+                    acknowledged: try reader.number(UInt64.self, "acknowledged"),
+                    goneBefore: try reader.number(UInt64.self, "gone before"),
+                    remaining: try reader.number(UInt64.self, "remaining"),
                     events: try reader.events()
                 )
             )

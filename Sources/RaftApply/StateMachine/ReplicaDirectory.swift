@@ -38,11 +38,7 @@ struct ReplicaDirectory: Sendable {
 
     /// The name of the current store; nil if there is none yet.
     func current() throws(HoldfastError) -> String? {
-        guard FileSystem.exists(path + "/" + Self.pointer) else { return nil }
-        let bytes = try system { () throws(SystemError) in
-            try File(regular: path + "/" + Self.pointer, O_RDONLY).read(atMost: 256)
-        }
-        let name = String(decoding: bytes, as: UTF8.self).filter { $0 != "\n" }
+        guard let name = try text(of: Self.pointer, atMost: 256)?.filter({ $0 != "\n" }) else { return nil }
         guard name.hasPrefix(Self.storePrefix), !name.contains("/") else {
             throw HoldfastError(
                 code: .damaged,
@@ -52,6 +48,14 @@ struct ReplicaDirectory: Sendable {
             )
         }
         return name
+    }
+
+    /// The beginning of a file in the directory; nil if the file does not exist.
+    private func text(of name: String, atMost count: Int) throws(HoldfastError) -> String? {
+        guard FileSystem.exists(path + "/" + name) else { return nil }
+        return try system { () throws(SystemError) in
+            String(decoding: try File(regular: path + "/" + name, O_RDONLY).read(atMost: count), as: UTF8.self)
+        }
     }
 
     /// Makes a store the current one; on return, this is on disk.
@@ -79,10 +83,11 @@ struct ReplicaDirectory: Sendable {
 
     func store(_ name: String) -> String { path + "/" + name }
 
-    /// The path for a temporary directory; removes an old one with this name.
-    func scratch(_ name: String) throws(HoldfastError) -> String {
+    /// Creates a temporary directory in place of an old one with this name, and returns its path.
+    func makeScratch(_ name: String) throws(HoldfastError) -> String {
         let scratch = path + "/" + Self.scratchPrefix + name
         if FileSystem.exists(scratch) { try system { () throws(SystemError) in try FileSystem.removeTree(scratch) } }
+        try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
         return scratch
     }
 
@@ -100,13 +105,7 @@ struct ReplicaDirectory: Sendable {
     // MARK: A replica that lost something
 
     /// Why the replica must take a snapshot before it can continue; nil if it need not.
-    func reasonForSnapshot() throws(HoldfastError) -> String? {
-        guard FileSystem.exists(path + "/" + Self.marker) else { return nil }
-        let bytes = try system { () throws(SystemError) in
-            try File(regular: path + "/" + Self.marker, O_RDONLY).read(atMost: 4096)
-        }
-        return String(decoding: bytes, as: UTF8.self)
-    }
+    func reasonForSnapshot() throws(HoldfastError) -> String? { try text(of: Self.marker, atMost: 4096) }
 
     /// Marks the state as wrong, durably.
     func markNeedsSnapshot(_ reason: String) throws(HoldfastError) {
