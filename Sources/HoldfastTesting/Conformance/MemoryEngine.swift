@@ -38,9 +38,8 @@ public final class MemoryEngine: PluggedCluster {
     }
 
     fileprivate struct State: Sendable {
-        /// The entries that were not deleted, each with its index; the engine's own have no bytes.
-        var entries: [(index: UInt64, bytes: [UInt8])] = []
-        var last: UInt64 = 0
+        /// The entries after ``deletedThrough``, without gaps; the engine's own have no bytes.
+        var entries: [[UInt8]] = []
         var deletedThrough: UInt64 = 0
         var running: [Int: Member] = [:]
         /// Every member that has ever started; a majority of them must run.
@@ -53,6 +52,7 @@ public final class MemoryEngine: PluggedCluster {
         /// Entries that are added later, some for a second time.
         var late: [[UInt8]] = []
 
+        var last: UInt64 { deletedThrough + UInt64(entries.count) }
         var hasMajority: Bool { running.count * 2 > known.count }
     }
 
@@ -137,19 +137,18 @@ public final class MemoryEngine: PluggedCluster {
             guard state.hasMajority else {
                 throw HoldfastError(code: .logUnavailable, message: "No majority of the members runs.")
             }
-            func happens(_ probability: Double) -> Bool { Double.random(in: 0..<1, using: &state.random) < probability }
-            if happens(faults.unknownAndLost) { return false }
-            if happens(faults.overtaken) {
+            if state.random.happens(faults.unknownAndLost) { return false }
+            if state.random.happens(faults.overtaken) {
                 state.late.append(entry)
                 return false
             }
             state.add(entry)
-            if happens(faults.doubled) { state.late.append(entry) }
+            if state.random.happens(faults.doubled) { state.late.append(entry) }
             if state.late.count > 3 {
                 for entry in state.late { state.add(entry) }
                 state.late = []
             }
-            return !happens(faults.unknownButPut)
+            return !state.random.happens(faults.unknownButPut)
         }
         handOver()
         if !isKnown { throw Unanswered() }
@@ -196,46 +195,29 @@ public final class MemoryEngine: PluggedCluster {
 extension MemoryEngine.State {
     /// Adds an entry, sometimes after one of the engine.
     fileprivate mutating func add(_ entry: [UInt8]) {
-        if Int.random(in: 0..<6, using: &random) == 0 { addOwn() }
-        last += 1
-        entries.append((last, entry))
-    }
-
-    private mutating func addOwn() {
-        last += 1
-        entries.append((last, []))
+        if Int.random(in: 0..<6, using: &random) == 0 { entries.append([]) }
+        entries.append(entry)
     }
 
     /// Chooses a running member as the leader, whose first entry is one of the engine.
     fileprivate mutating func elect() {
         guard hasMajority else { return }
         while running[leader % 3] == nil { leader += 1 }
-        addOwn()
+        entries.append([])
     }
 
     /// The next entry for a member; nil if it does not know of another committed one.
     fileprivate func next(for member: Int) -> (index: UInt64, bytes: [UInt8])? {
         guard hasMajority, let handed = running[member]?.handed else { return nil }
         let committed = member == leader % 3 ? last : last - 1
-        let start = entries.partitioningIndex { $0.index > handed }
-        return start < entries.count && entries[start].index <= committed ? entries[start] : nil
+        let index = max(handed, deletedThrough) + 1
+        return index <= committed ? (index, entries[Int(index - deletedThrough - 1)]) : nil
     }
 
     fileprivate mutating func deleteEntries() {
         let needed = snapshots.values.map(\.index) + running.values.map(\.handed)
-        deletedThrough = max(deletedThrough, needed.min() ?? 0)
-        entries.removeAll { $0.index <= deletedThrough }
-    }
-}
-
-extension Array {
-    /// The first index whose element has a property that all later ones have too.
-    fileprivate func partitioningIndex(where holds: (Element) -> Bool) -> Int {
-        var (low, high) = (0, count)
-        while low < high {
-            let middle = (low + high) / 2
-            if holds(self[middle]) { high = middle } else { low = middle + 1 }
-        }
-        return low
+        guard let through = needed.min(), through > deletedThrough else { return }
+        entries.removeFirst(Int(through - deletedThrough))
+        deletedThrough = through
     }
 }

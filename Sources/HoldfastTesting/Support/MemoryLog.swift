@@ -159,33 +159,23 @@ public final class MemoryLog: ReplicatedLog {
                 message: "An entry has at most 1 MiB; this one has \(command.count) bytes."
             )
         }
-        enum Fate {
-            case put(UInt64)
-            case unknown
-            case notLeader
-            case late
-        }
-        let fate = state.withLock { state -> Fate in
-            if let leadership, state.leader != leadership { return .notLeader }
+        defer { wake() }
+        return try state.withLock { (state) throws(HoldfastError) in
+            if let leadership, state.leader != leadership {
+                throw HoldfastError(code: .notLeader, message: "Another member leads. Nothing was proposed.")
+            }
             let faults = state.faults
-            if Double.random(in: 0..<1, using: &state.random) < faults.unknownAndLost { return .unknown }
-            if Double.random(in: 0..<1, using: &state.random) < faults.overtaken {
+            if state.random.happens(faults.unknownAndLost) { throw Self.unanswered }
+            if state.random.happens(faults.overtaken) {
                 state.late.append((Int.random(in: 1...4, using: &state.random), id, command))
-                return .late
+                throw Self.unanswered
             }
             let index = state.put(command, id)
-            if Double.random(in: 0..<1, using: &state.random) < faults.doubled {
+            if state.random.happens(faults.doubled) {
                 state.late.append((Int.random(in: 1...8, using: &state.random), id, command))
             }
-            return Double.random(in: 0..<1, using: &state.random) < faults.unknownButPut ? .unknown : .put(index)
-        }
-        wake()
-        switch fate {
-        case .put(let index): return index
-        case .notLeader:
-            throw HoldfastError(code: .notLeader, message: "Another member leads. Nothing was proposed.")
-        case .unknown, .late:
-            throw HoldfastError(code: .outcomeUnknown, message: "The log did not answer in time.")
+            if state.random.happens(faults.unknownButPut) { throw Self.unanswered }
+            return index
         }
     }
 
@@ -218,7 +208,7 @@ public final class MemoryLog: ReplicatedLog {
                 {
                     end += 1
                 }
-                if start > 0, Double.random(in: 0..<1, using: &state.random) < state.faults.redelivered { start -= 1 }
+                if start > 0, state.random.happens(state.faults.redelivered) { start -= 1 }
                 return (.entries(Array(state.entries[start..<end])), nil)
             }
             if let error { return continuation.finish(throwing: error) }
@@ -332,6 +322,7 @@ public final class MemoryLog: ReplicatedLog {
     // MARK: Waiting
 
     private static let unavailable = HoldfastError(code: .logUnavailable, message: "The log cannot be reached.")
+    private static let unanswered = HoldfastError(code: .outcomeUnknown, message: "The log did not answer in time.")
 
     private var isClosed: Bool { closed.withLock { $0 } }
 
@@ -372,17 +363,14 @@ public final class MemoryLog: ReplicatedLog {
 extension MemoryLog.State {
     /// Adds a command, unless the log has its identity, and then the delayed proposals that are due.
     fileprivate mutating func put(_ command: [UInt8], _ id: ProposalID) -> UInt64 {
-        let index = add(command, id, isDouble: false)
-        var due: [(id: ProposalID, command: [UInt8])] = []
+        let index = known[id] ?? add(command, id)
         for place in late.indices { late[place].after -= 1 }
-        for waiting in late where waiting.after <= 0 { due.append((waiting.id, waiting.command)) }
+        for due in late where due.after <= 0 { _ = add(due.command, due.id) }
         late.removeAll { $0.after <= 0 }
-        for waiting in due { _ = add(waiting.command, waiting.id, isDouble: true) }
         return index
     }
 
-    private mutating func add(_ command: [UInt8], _ id: ProposalID, isDouble: Bool) -> UInt64 {
-        if !isDouble, let index = known[id] { return index }
+    private mutating func add(_ command: [UInt8], _ id: ProposalID) -> UInt64 {
         // Gaps are allowed: an engine has entries that are not for the state machine.
         nextIndex += UInt64.random(in: 0...1, using: &random)
         let index = nextIndex
