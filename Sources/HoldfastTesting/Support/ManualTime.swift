@@ -13,7 +13,6 @@ public final class ManualTime: TimeSource {
         var elapsed: Int64 = 0
         var sleepers: [UInt64: Sleeper] = [:]
         var nextSleeper: UInt64 = 0
-        var cancelled: Set<UInt64> = []
     }
     private let reading: Lock<Reading>
     /// A boot identity of its own, so that a store that is opened with another clock sees a restart of the machine.
@@ -71,7 +70,7 @@ public final class ManualTime: TimeSource {
         try await withTaskCancellationHandler {
             try await withCheckedThrowingContinuation { (continuation: CheckedContinuation<Void, any Error>) in
                 let result = reading.withLock { reading -> Result<Void, any Error>? in
-                    if reading.cancelled.remove(number) != nil { return .failure(CancellationError()) }
+                    if Task.isCancelled { return .failure(CancellationError()) }
                     guard milliseconds > 0 else { return .success(()) }
                     let (until, overflow) = reading.elapsed.addingReportingOverflow(milliseconds)
                     let sleeper = Sleeper(until: overflow ? .max : until, continuation: continuation)
@@ -81,13 +80,8 @@ public final class ManualTime: TimeSource {
                 if let result { continuation.resume(with: result) }
             }
         } onCancel: {
-            let sleeper = reading.withLock { reading -> Sleeper? in
-                if let sleeper = reading.sleepers.removeValue(forKey: number) { return sleeper }
-                reading.cancelled.insert(number)
-                return nil
-            }
+            let sleeper = reading.withLock { $0.sleepers.removeValue(forKey: number) }
             sleeper?.continuation.resume(throwing: CancellationError())
         }
-        reading.withLock { _ = $0.cancelled.remove(number) }
     }
 }
