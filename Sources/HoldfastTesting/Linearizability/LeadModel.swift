@@ -68,15 +68,18 @@ public struct LeadModel: SequentialModel {
     /// The state after a call; nil if no controller could give that outcome.
     public func step(_ state: State, _ call: Call, _ outcome: Outcome?) -> State? {
         switch call {
-        case .promote(let failed, let expected): promote(failed, expected, state, outcome)
-        case .switchover(let target, let expected): switchover(target, expected, state, outcome)
+        case .promote(_, let expected?) where expected != state.epoch,
+            .switchover(_, let expected?) where expected != state.epoch:
+            // A stale call must be refused as stale, and no other call may be.
+            outcome == nil || outcome == .staleEpoch(state.epoch) ? state : nil
+        case .promote(let failed, _): promote(failed, state, outcome)
+        case .switchover(let target, _): switchover(target, state, outcome)
         case .read: read(state, outcome)
         }
     }
 
-    private func promote(_ failed: RegionID, _ expected: UInt64?, _ state: State, _ outcome: Outcome?) -> State? {
+    private func promote(_ failed: RegionID, _ state: State, _ outcome: Outcome?) -> State? {
         let old = bit(of: failed)
-        if case .refused(let after) = fence(expected, state, outcome) { return after }
         switch outcome {
         case nil:
             // Assume that the call succeeded: a refused call would have changed nothing.
@@ -92,9 +95,8 @@ public struct LeadModel: SequentialModel {
         }
     }
 
-    private func switchover(_ target: RegionID, _ expected: UInt64?, _ state: State, _ outcome: Outcome?) -> State? {
+    private func switchover(_ target: RegionID, _ state: State, _ outcome: Outcome?) -> State? {
         let new = bit(of: target)
-        if case .refused(let after) = fence(expected, state, outcome) { return after }
         switch outcome {
         case nil:
             guard state.candidates & ~new != 0, new != 0 else { return state }
@@ -118,27 +120,12 @@ public struct LeadModel: SequentialModel {
         }
     }
 
-    private enum Fencing {
-        case passed
-        /// The state after the refusal; nil if no controller could refuse so.
-        case refused(State?)
-    }
-
-    private func fence(_ expected: UInt64?, _ state: State, _ outcome: Outcome?) -> Fencing {
-        if let expected, expected != state.epoch {
-            return .refused(outcome == nil || outcome == .staleEpoch(state.epoch) ? state : nil)
-        }
-        // Only a stale call may be refused as stale.
-        if case .staleEpoch = outcome { return .refused(nil) }
-        return .passed
-    }
-
     /// A state; nil if no region may lead in it.
     private func lead(_ epoch: UInt64, _ candidates: UInt64) -> State? {
         candidates == 0 ? nil : State(epoch: epoch, candidates: candidates)
     }
 
-    private var all: UInt64 { regions.isEmpty ? 0 : .max >> UInt64(64 - regions.count) }
+    private var all: UInt64 { .max >> UInt64(64 - regions.count) }
 
     private func bit(of region: RegionID) -> UInt64 { Self.bit(of: region, in: regions) }
 

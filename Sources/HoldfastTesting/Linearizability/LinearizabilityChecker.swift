@@ -88,16 +88,17 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
         let end = left.compactMap { history[indices[$0]].returned }.min() ?? .max
         let next = left.filter { history[indices[$0]].invoked <= end }.map { indices[$0] }
         let prefix = best.order.map { indices[$0] }
+        let (prefixShown, blockingShown) = (8, 16)
+        var lines = ["state: \(model.describe(best.state))", "the last in order:"]
+        lines += prefix.isEmpty ? ["  none"] : prefix.suffix(prefixShown).map { "  \(history[$0])" }
+        lines.append("none of these can be next:")
+        lines += next.prefix(blockingShown).map { "  \(history[$0])" }
         return LinearizabilityViolation(
             partition: partition,
             operations: indices.count,
             prefix: prefix,
             blocking: next,
-            detail: LinearizabilityViolation.text(
-                state: model.describe(best.state),
-                prefix: prefix.suffix(LinearizabilityViolation.prefixShown).map { history[$0].description },
-                blocking: next.prefix(LinearizabilityViolation.blockingShown).map { history[$0].description }
-            )
+            detail: lines.joined(separator: "\n")
         )
     }
 }
@@ -145,19 +146,6 @@ public struct LinearizabilityViolation: Sendable, Hashable, CustomStringConverti
     public var blocking: [Int]
     /// The state at the end of the order, its last operations, and the operations that cannot follow, one per line.
     public var detail: String
-
-    /// The most operations that are shown from the end of the order.
-    static let prefixShown = 8
-    /// The most blocking operations that are shown.
-    static let blockingShown = 16
-
-    static func text(state: String, prefix: [String], blocking: [String]) -> String {
-        var lines = ["state: \(state)", "the last in order:"]
-        lines += prefix.isEmpty ? ["  none"] : prefix.map { "  \($0)" }
-        lines.append("none of these can be next:")
-        lines += blocking.map { "  \($0)" }
-        return lines.joined(separator: "\n")
-    }
 
     /// The partition, the length of the order, and ``detail``.
     public var description: String {

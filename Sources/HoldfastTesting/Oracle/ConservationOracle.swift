@@ -241,7 +241,7 @@ public struct ConservationOracle: Sendable {
         case .acknowledged(let region, let through): accounts[region]?.settle(through)
         case .draining(let region, let max): accounts[region]?.drainMax = max
         case .drainEnded(let region): accounts[region]?.drainMax = nil
-        case .retrying(let region, let positions): accounts[region]?.retrying = positions
+        case .retrying(let region, let positions): accounts[region]?.mayBeRetried.formUnion(positions)
         case .damaging(let region, let positions): accounts[region]?.damaged.append(positions)
         case .opened, .closed, .controlling, .controlled: break
         }

@@ -35,14 +35,10 @@ struct RegionAccount: Sendable {
     /// The last position that was received.
     private var receivedThrough: UInt64 = 0
     /// Dead letters that a call was about to queue again.
-    private var mayBeRetried: Set<UInt64> = []
+    var mayBeRetried: Set<UInt64> = []
     private var drainedCount: UInt64 = 0
     /// The most entries that the drain in flight may take; nil without a drain.
     var drainMax: UInt64?
-    var retrying: [UInt64] {
-        get { Array(mayBeRetried) }
-        set { mayBeRetried.formUnion(newValue) }
-    }
     /// Positions that were damaged on purpose.
     var damaged: [ClosedRange<UInt64>] = []
     private(set) var tally = ConservationTally(issued: 0)
