@@ -35,7 +35,7 @@ enum ConformanceWrites {
         try await controller.configure(configuration)
     }
 
-    /// Appends one write for each number, and repeats a call whose outcome is unknown.
+    /// Appends one write for each number, each in a call of its own.
     static func append(_ numbers: ClosedRange<Int>, to controller: ReplicatedController) async throws {
         for number in numbers {
             let write = OutstandingWrite(

@@ -1,3 +1,4 @@
+private import Platform
 import RaftApply
 import ReplayStore
 
@@ -84,12 +85,12 @@ extension ReplicatedLogConformance {
             {
                 logs in
                 let log = logs[0]
-                let kept = Kept()
+                let kept = Lock<Leadership?>(nil)
                 try await log.lead(as: "a") { leadership in
                     _ = try await log.propose(Self.bytes("held"), as: Self.id(1), while: leadership)
-                    await kept.keep(leadership)
+                    kept.withLock { $0 = leadership }
                 }
-                guard let old = await kept.leadership else { throw ConformanceFailure("nobody led") }
+                guard let old = kept.withLock({ $0 }) else { throw ConformanceFailure("nobody led") }
                 let code = try await code {
                     _ = try await log.propose(Self.bytes("old"), as: Self.id(2), while: old)
                 }
@@ -100,9 +101,9 @@ extension ReplicatedLogConformance {
             },
             logCase(.leadership, "an old leadership is not valid in a new one of the same member") { logs in
                 let log = logs[0]
-                let kept = Kept()
-                try await log.lead(as: "a") { await kept.keep($0) }
-                guard let old = await kept.leadership else { throw ConformanceFailure("nobody led") }
+                let kept = Lock<Leadership?>(nil)
+                try await log.lead(as: "a") { leadership in kept.withLock { $0 = leadership } }
+                guard let old = kept.withLock({ $0 }) else { throw ConformanceFailure("nobody led") }
                 try await log.lead(as: "a") { leadership in
                     try demand(leadership != old, "the leadership is the same")
                     let code = try await code { _ = try await log.propose([1], as: Self.id(1), while: old) }
@@ -128,10 +129,4 @@ private actor Counter {
     }
 
     func leave() { count -= 1 }
-}
-
-private actor Kept {
-    private(set) var leadership: Leadership?
-
-    func keep(_ leadership: Leadership) { self.leadership = leadership }
 }

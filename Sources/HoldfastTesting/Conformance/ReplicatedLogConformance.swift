@@ -92,8 +92,8 @@ public struct ReplicatedLogConformance: Sendable {
         }
     }
 
-    static func id(_ sequence: UInt64, part: UInt32 = 0, session: UInt64 = 1) -> ProposalID {
-        ProposalID(session: SessionID(index: session, nonce: 9), sequence: sequence, part: part)
+    static func id(_ sequence: UInt64, part: UInt32 = 0) -> ProposalID {
+        ProposalID(session: SessionID(index: 1, nonce: 9), sequence: sequence, part: part)
     }
 
     static func bytes(_ text: String) -> [UInt8] { Array(text.utf8) }
