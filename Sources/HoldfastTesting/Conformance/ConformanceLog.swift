@@ -17,6 +17,12 @@ package struct ConformanceLog {
         for command in commands.setUp { add(command) }
     }
 
+    /// Creates a log with the set-up and some steps.
+    init(_ commands: some ConformanceCommands, steps: Int) {
+        self.init(commands)
+        for _ in 0..<steps { add(commands.step) }
+    }
+
     /// Returns the entries that were added since the last call, and discards older ones.
     package mutating func take() -> [LogEntry] {
         let new = Array(entries[taken...])

@@ -39,11 +39,8 @@ public struct FailoverConformanceCommands: ConformanceCommands {
     private static func append(_ writes: [OutstandingWrite], to regions: [RegionID], ifEpoch: UInt64? = nil)
         -> FailoverCommand
     {
-        .append(
-            regions,
-            LogFrame.build(writes, enqueuedAt: Timestamp(milliseconds: 1_800_000_000_000), level: 1),
-            ifEpoch: ifEpoch
-        )
+        let now = Timestamp(milliseconds: 1_800_000_000_000)
+        return ReplicatedController.command(appending: writes, to: regions, ifEpoch, now, 1)
     }
 
     /// Configures a deployment, and appends 2,500 writes for the steps to remove.

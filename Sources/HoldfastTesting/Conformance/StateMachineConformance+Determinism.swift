@@ -37,10 +37,7 @@ extension StateMachineConformance {
                 try demand(found, is: whole, "the digest")
             },
             ConformanceCase(.effects, "outcomes do not depend on the batches") {
-                var random = SplitMix64(seed: 22)
-                var log = ConformanceLog(commands)
-                log.addRandom(commands, 120, &random)
-                let entries = log.entries
+                let entries = mixed(22, count: 120).entries
                 var outcomes: [[ProposalOutcome]] = []
                 for size in [entries.count, 1, 7] {
                     try await withMachine { (machine, _) in
@@ -108,12 +105,10 @@ extension StateMachineConformance {
                 var log = ConformanceLog(commands)
                 let parts = log.parts(large, log.session, 70, count: 4)
                 let none = try await digest(of: log.entries)
-                var entries = log.entries
-                for part in parts.dropLast() { entries.append(log.add(part)) }
-                let staged = try await digest(of: entries)
+                for part in parts.dropLast() { log.add(part) }
+                let staged = try await digest(of: log.entries)
                 try demand(staged != none, "the parts do not belong to the state")
-                try await withMachine { (machine, path) in
-                    try await apply(entries, to: machine)
+                try await withMachine(after: log.entries) { (machine, path) in
                     try await restart(&machine, at: path)
                     _ = try executed(try await machine.apply([log.add(parts[3])]))
                 }
@@ -161,8 +156,7 @@ extension StateMachineConformance {
                 var log = ConformanceLog(commands)
                 var indices: [UInt64] = []
                 for _ in 0..<(ReplicationLimits.digestsMax + 3) { indices.append(log.addDigest().index) }
-                try await withMachine { (machine, _) in
-                    try await apply(log.entries, to: machine)
+                try await withMachine(after: log.entries) { (machine, _) in
                     let kept = try await machine.storedDigests().keys.sorted()
                     try demand(kept, is: Array(indices.suffix(ReplicationLimits.digestsMax)), "the indices")
                 }

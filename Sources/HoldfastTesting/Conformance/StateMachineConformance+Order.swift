@@ -8,8 +8,7 @@ extension StateMachineConformance {
     var order: [ConformanceCase] {
         [
             ConformanceCase(.entries, "indices can have gaps") {
-                var log = ConformanceLog(commands)
-                for _ in 0..<20 { log.add(commands.step) }
+                let log = ConformanceLog(commands, steps: 20)
                 try await withMachine { (machine, _) in
                     let results = try await apply(log.entries, to: machine)
                     try demand(results.map(\.index), is: log.entries.map(\.index), "results are in order")
@@ -52,10 +51,8 @@ extension StateMachineConformance {
     }
 
     private func twoCommands(restarting: Bool) async throws {
-        var log = ConformanceLog(commands)
-        log.add(commands.step)
-        try await withMachine { (machine, path) in
-            try await apply(log.entries, to: machine)
+        let log = ConformanceLog(commands, steps: 1)
+        try await withMachine(after: log.entries) { (machine, path) in
             let digest = try await machine.digest().digest
             if restarting { try await restart(&machine, at: path) }
             let other = LogEntry(index: log.last.index, term: 1, command: log.entries[0].command)
@@ -82,22 +79,18 @@ extension StateMachineConformance {
                 try demand(try await machine.digest().digest, is: digest, "the digest")
             },
             ConformanceCase(.repetition, "a batch that begins below the applied index is applied from there on") {
-                var log = ConformanceLog(commands)
-                for _ in 0..<10 { log.add(commands.step) }
+                let log = ConformanceLog(commands, steps: 10)
                 let (first, all) = (Array(log.entries.prefix(7)), log.entries)
                 let whole = try await digest(of: all)
-                try await withMachine { (machine, _) in
-                    try await apply(first, to: machine)
+                try await withMachine(after: first) { (machine, _) in
                     let results = try await machine.apply(Array(all[4...]))
                     try demand(results.prefix(3).allSatisfy { $0.outcome == .skipped }, "the first three are skipped")
                     try demand(try await machine.digest().digest, is: whole, "the digest")
                 }
             },
             ConformanceCase(.repetition, "the applied index survives a restart, and applied entries are skipped") {
-                var log = ConformanceLog(commands)
-                for _ in 0..<10 { log.add(commands.step) }
-                try await withMachine { (machine, path) in
-                    try await apply(log.entries, to: machine)
+                let log = ConformanceLog(commands, steps: 10)
+                try await withMachine(after: log.entries) { (machine, path) in
                     let digest = try await machine.digest().digest
                     try await restart(&machine, at: path)
                     try demand(machine.applied.index, is: log.last.index, "the applied index")
@@ -108,10 +101,7 @@ extension StateMachineConformance {
             },
             ConformanceCase(.repetition, "after a crash, the applied index matches the state") {
                 // A copy of the directory, taken between two batches, has the files that a crash of the process leaves.
-                var log = ConformanceLog(commands)
-                var random = SplitMix64(seed: 5)
-                log.addRandom(commands, 40, &random)
-                let entries = log.entries
+                let entries = mixed(5, count: 40).entries
                 let directory = try TemporaryDirectory()
                 let path = directory.appending("machine")
                 let machine = try await opening(path)
@@ -135,16 +125,14 @@ extension StateMachineConformance {
                 await machine.close()
             },
             ConformanceCase(.repetition, "the term does not belong to the state") {
-                var log = ConformanceLog(commands)
-                log.add(commands.step)
+                let log = ConformanceLog(commands, steps: 1)
                 let other = log.entries.map { LogEntry(index: $0.index, term: $0.term + 7, command: $0.command) }
                 try demand(try await digest(of: other), is: try await digest(of: log.entries), "the digest")
             },
             ConformanceCase(.repetition, "the term is stored beside the index") {
                 let log = ConformanceLog(commands)
                 let other = log.entries.map { LogEntry(index: $0.index, term: 9, command: $0.command) }
-                try await withMachine { (machine, path) in
-                    try await apply(other, to: machine)
+                try await withMachine(after: other) { (machine, path) in
                     try await restart(&machine, at: path)
                     let stored = AppliedPosition(index: log.last.index, term: 9)
                     try demand(machine.applied, is: stored, "what is stored")

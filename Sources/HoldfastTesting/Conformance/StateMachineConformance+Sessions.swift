@@ -6,28 +6,11 @@ extension StateMachineConformance {
 
     var sessions: [ConformanceCase] {
         [
-            machineCase(.retries, "a repeated command is not executed again, and has the same outcome") {
-                machine,
-                log in
-                let session = log.session
-                let first = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
-                let before = try await value(of: machine, &log)
-                let again = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
-                try demand(again, is: first, "the outcome")
-                try demand(try await value(of: machine, &log), is: before, "the value")
+            ConformanceCase(.retries, "a repeated command is not executed again, and has the same outcome") {
+                try await repeatedCommand(restarting: false)
             },
             ConformanceCase(.retries, "a command that is repeated after a restart is not executed again") {
-                var log = ConformanceLog(commands)
-                try await withMachine { (machine, path) in
-                    try await apply(log.entries, to: machine)
-                    let session = log.session
-                    let first = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
-                    let before = try await value(of: machine, &log)
-                    try await restart(&machine, at: path)
-                    let again = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
-                    try demand(again, is: first, "the outcome")
-                    try demand(try await value(of: machine, &log), is: before, "the value")
-                }
+                try await repeatedCommand(restarting: true)
             },
             machineCase(.retries, "a command that is twice in one batch is executed once") { machine, log in
                 let before = try await value(of: machine, &log)
@@ -84,6 +67,19 @@ extension StateMachineConformance {
                 try demand(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
             },
         ]
+    }
+
+    private func repeatedCommand(restarting: Bool) async throws {
+        var log = ConformanceLog(commands)
+        try await withMachine(after: log.entries) { (machine, path) in
+            let session = log.session
+            let first = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
+            let before = try await value(of: machine, &log)
+            if restarting { try await restart(&machine, at: path) }
+            let again = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
+            try demand(again, is: first, "the outcome")
+            try demand(try await value(of: machine, &log), is: before, "the value")
+        }
     }
 
     var sessionBounds: [ConformanceCase] {
@@ -203,8 +199,7 @@ extension StateMachineConformance {
         version: UInt8 = 1,
         with expected: HoldfastError.Code? = nil
     ) async throws {
-        var log = ConformanceLog(commands)
-        log.add(commands.step)
+        var log = ConformanceLog(commands, steps: 1)
         let before = log.entries
         let whole = try await digest(of: before)
         let bad: LogEntry

@@ -26,8 +26,7 @@ extension StateMachineConformance {
             },
             ConformanceCase(.snapshots, "making a snapshot does not change the machine, even after a restart") {
                 let log = mixed(30)
-                try await withMachine { (machine, path) in
-                    try await apply(log.entries, to: machine)
+                try await withMachine(after: log.entries) { (machine, path) in
                     let digest = try await machine.digest().digest
                     _ = try await machine.writeSnapshot(to: path + ".snapshot")
                     for _ in 0..<2 {
@@ -46,36 +45,27 @@ extension StateMachineConformance {
                 var random = SplitMix64(seed: 33)
                 log.addRandom(commands, 60, &random)
                 let whole = try await digest(of: log.entries)
-                try await withSnapshot(of: before) { (path, manifest) in
-                    try await withMachine { (machine, _) in
-                        try await machine.installSnapshot(from: path, manifest)
-                        try await apply(Array(log.entries[before.count...]), to: machine)
-                        try demand(try await machine.digest().digest, is: whole, "the digest")
-                    }
+                try await withInstalledSnapshot(of: before) { (machine, _) in
+                    try await apply(Array(log.entries[before.count...]), to: machine)
+                    try demand(try await machine.digest().digest, is: whole, "the digest")
                 }
             },
             ConformanceCase(.snapshots, "entries at or below the snapshot's index are skipped") {
                 let log = mixed(34)
-                try await withSnapshot(of: log.entries) { (path, manifest) in
-                    try await withMachine { (machine, _) in
-                        try await machine.installSnapshot(from: path, manifest)
-                        let results = try await machine.apply(log.entries)
-                        try demand(results.allSatisfy { $0.outcome == .skipped }, "every outcome is skipped")
-                        try demand(try await machine.digest().digest, is: manifest.digest, "the digest")
-                    }
+                try await withInstalledSnapshot(of: log.entries) { (machine, manifest) in
+                    let results = try await machine.apply(log.entries)
+                    try demand(results.allSatisfy { $0.outcome == .skipped }, "every outcome is skipped")
+                    try demand(try await machine.digest().digest, is: manifest.digest, "the digest")
                 }
             },
             ConformanceCase(.snapshots, "a snapshot has the sessions and outcomes, so no command is executed again") {
                 var log = ConformanceLog(commands)
                 let session = log.session
                 log.add(commands.step, session, 50)
-                try await withSnapshot(of: log.entries) { (path, manifest) in
-                    try await withMachine { (machine, _) in
-                        try await machine.installSnapshot(from: path, manifest)
-                        let before = try await value(of: machine, &log)
-                        _ = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
-                        try demand(try await value(of: machine, &log), is: before, "the value")
-                    }
+                try await withInstalledSnapshot(of: log.entries) { (machine, _) in
+                    let before = try await value(of: machine, &log)
+                    _ = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
+                    try demand(try await value(of: machine, &log), is: before, "the value")
                 }
             },
             ConformanceCase(.snapshots, "a snapshot has the incomplete commands and the stored digests") {
@@ -83,12 +73,9 @@ extension StateMachineConformance {
                 let parts = commands.large(20_000).map { log.parts($0, log.session, 70, count: 3) } ?? []
                 for part in parts.dropLast() { log.add(part) }
                 let digest = log.addDigest()
-                try await withSnapshot(of: log.entries) { (path, manifest) in
-                    try await withMachine { (machine, _) in
-                        try await machine.installSnapshot(from: path, manifest)
-                        try demand(try await machine.storedDigests()[digest.index] != nil, "the stored digest is gone")
-                        if let last = parts.last { _ = try executed(try await machine.apply([log.add(last)])) }
-                    }
+                try await withInstalledSnapshot(of: log.entries) { (machine, _) in
+                    try demand(try await machine.storedDigests()[digest.index] != nil, "the stored digest is gone")
+                    if let last = parts.last { _ = try executed(try await machine.apply([log.add(last)])) }
                 }
             },
             ConformanceCase(.snapshots, "an installed snapshot survives a restart, and a newer one can replace it") {
@@ -114,8 +101,7 @@ extension StateMachineConformance {
                 log.add(commands.step)
                 try await withSnapshot(of: before) { (path, manifest) in
                     for entries in [before, log.entries] {
-                        try await withMachine { (machine, _) in
-                            try await apply(entries, to: machine)
+                        try await withMachine(after: entries) { (machine, _) in
                             let digest = try await machine.digest().digest
                             try demand(try await !machine.installSnapshot(from: path, manifest), "it was taken")
                             try demand(try await machine.digest().digest, is: digest, "the digest")
@@ -130,8 +116,7 @@ extension StateMachineConformance {
                 for _ in 0..<60 { log.add(commands.step) }
                 let more = Array(log.entries[before.count...])
                 var digests: [UInt64: String] = [:]
-                try await withMachine { (machine, _) in
-                    try await apply(before, to: machine)
+                try await withMachine(after: before) { (machine, _) in
                     digests[machine.applied.index] = try await machine.digest().digest
                     for entry in more {
                         try await apply([entry], to: machine)
@@ -139,8 +124,7 @@ extension StateMachineConformance {
                     }
                 }
                 let known = digests
-                try await withMachine { (machine, path) in
-                    try await apply(before, to: machine)
+                try await withMachine(after: before) { (machine, path) in
                     let working = machine
                     async let written = working.writeSnapshot(to: path + ".snapshot")
                     for entry in more { _ = try await machine.apply([entry]) }
@@ -181,9 +165,7 @@ extension StateMachineConformance {
                 }
             },
             ConformanceCase(.snapshots, "a snapshot does not overwrite an existing file") {
-                try await withMachine { (machine, path) in
-                    let log = ConformanceLog(commands)
-                    try await apply(log.entries, to: machine)
+                try await withMachine(after: ConformanceLog(commands).entries) { (machine, path) in
                     try Data("mine".utf8).write(to: URL(fileURLWithPath: path + ".snapshot"))
                     let code = try await code { _ = try await machine.writeSnapshot(to: path + ".snapshot") }
                     try demand(code != nil, "it was written")
@@ -194,23 +176,27 @@ extension StateMachineConformance {
         ]
     }
 
-    /// A log with random commands of every kind.
-    private func mixed(_ seed: UInt64) -> ConformanceLog {
-        var random = SplitMix64(seed: seed)
-        var log = ConformanceLog(commands)
-        log.addRandom(commands, 80, &random)
-        return log
-    }
-
     /// Writes a snapshot of the state after some entries, and calls `body` with it.
     private func withSnapshot(
         of entries: [LogEntry],
         _ body: (_ path: String, _ manifest: SnapshotManifest) async throws -> Void
     ) async throws {
-        try await withMachine { (machine, path) in
-            try await apply(entries, to: machine)
+        try await withMachine(after: entries) { (machine, path) in
             let manifest = try await machine.writeSnapshot(to: path + ".snapshot")
             try await body(path + ".snapshot", manifest)
+        }
+    }
+
+    /// Calls `body` with a new machine that has installed a snapshot of the state after some entries.
+    private func withInstalledSnapshot(
+        of entries: [LogEntry],
+        _ body: (Machine, SnapshotManifest) async throws -> Void
+    ) async throws {
+        try await withSnapshot(of: entries) { (path, manifest) in
+            try await withMachine { (machine, _) in
+                try await machine.installSnapshot(from: path, manifest)
+                try await body(machine, manifest)
+            }
         }
     }
 
@@ -224,8 +210,7 @@ extension StateMachineConformance {
             var manifest = manifest
             try change(path, &manifest)
             let changed = manifest
-            try await withMachine { (machine, _) in
-                try await apply(before, to: machine)
+            try await withMachine(after: before) { (machine, _) in
                 let digest = try await machine.digest().digest
                 let code = try await code { try await machine.installSnapshot(from: path, changed) }
                 try demand(code != nil, "it was taken")

@@ -44,26 +44,34 @@ public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Con
 
     /// Runs `body` with a machine that has applied the set-up and `steps` steps, and closes it.
     func withLog(steps: Int = 0, _ body: (Machine, inout ConformanceLog) async throws -> Void) async throws {
-        var log = ConformanceLog(commands)
-        for _ in 0..<steps { log.add(commands.step) }
-        try await withMachine { (machine, _) in
-            try await apply(log.entries, to: machine)
-            try await body(machine, &log)
-        }
+        var log = ConformanceLog(commands, steps: steps)
+        try await withMachine(after: log.entries) { (machine, _) in try await body(machine, &log) }
     }
 
-    /// Runs `body` with a new machine, and closes it.
-    func withMachine(_ body: (_ machine: inout Machine, _ path: String) async throws -> Void) async throws {
+    /// Runs `body` with a new machine that has applied `entries`, and closes it.
+    func withMachine(
+        after entries: [LogEntry] = [],
+        _ body: (_ machine: inout Machine, _ path: String) async throws -> Void
+    ) async throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("machine")
         var machine = try await opening(path)
         do {
+            try await apply(entries, to: machine)
             try await body(&machine, path)
         } catch {
             await machine.close()
             throw error
         }
         await machine.close()
+    }
+
+    /// A log with `count` random commands of every kind.
+    func mixed(_ seed: UInt64, count: Int = 80) -> ConformanceLog {
+        var random = SplitMix64(seed: seed)
+        var log = ConformanceLog(commands)
+        log.addRandom(commands, count, &random)
+        return log
     }
 
     /// Closes a machine, and opens it again.
