@@ -36,8 +36,6 @@ private import Glibc
         package let lastPage: Int
         /// The number of the last committed transaction.
         package let lastTransaction: UInt64
-        /// The number of reader slots in use.
-        package let readers: Int
     }
 
     /// Opens the environment in the file `path`, with its lock file at `path` + `-lock` unless `isDirectory`.
@@ -87,7 +85,8 @@ private import Glibc
                 // An environment that failed to open must be closed, and the next attempt needs a new one.
                 unsafe mdb_env_close(pointer)
                 let next = size.map { $0 / 2 } ?? 1 << 40
-                guard error.status == outOfMemory, next > 8 << 20 else { throw error }
+                // `mmap` fails with `ENOMEM` if the address space is limited.
+                guard error.status == ENOMEM, next > 8 << 20 else { throw error }
                 size = next
             }
         }
@@ -100,11 +99,8 @@ private import Glibc
     /// LMDB would do this only at the first read. Until then, a process with the same number in another container could
     /// take the place.
     private func takeNumber() {
-        do throws(LMDBError) {
-            _ = try beginRead()
-        } catch {
-            // Another process has the place. Each read tries again, and reports the error.
-        }
+        // If another process has the place, each read tries again and reports the error.
+        _ = try? beginRead()
     }
 
     /// Starts the write transaction, after waiting for the one of another process.
@@ -146,11 +142,7 @@ private import Glibc
     package func information() throws(LMDBError) -> Information {
         var info = unsafe MDB_envinfo()
         try check("mdb_env_info", unsafe mdb_env_info(pointer, &info))
-        return Information(
-            lastPage: unsafe info.me_last_pgno,
-            lastTransaction: UInt64(unsafe info.me_last_txnid),
-            readers: Int(unsafe info.me_numreaders)
-        )
+        return unsafe Information(lastPage: info.me_last_pgno, lastTransaction: UInt64(info.me_last_txnid))
     }
 
     /// The size of a page in bytes.
@@ -177,6 +169,3 @@ private import Glibc
         return "\(major).\(minor).\(patch)"
     }
 }
-
-/// `ENOMEM`, which `mmap` returns if the address space is limited.
-private let outOfMemory: CInt = 12

@@ -1,4 +1,5 @@
 private import CLMDB
+private import Glibc
 
 /// A status that LMDB or the system returned, with the call that returned it.
 package struct LMDBError: Error, Sendable, Hashable, CustomStringConvertible {
@@ -28,8 +29,9 @@ package struct LMDBError: Error, Sendable, Hashable, CustomStringConvertible {
     /// Whether another process, in another container, reads under the process number that this one has in its own
     /// container.
     ///
-    /// LMDB registers a reader by locking the byte of the lock file at the offset of its process number.
-    package var isNumberTaken: Bool { call == "mdb_txn_begin" && (status == againLater || status == accessRefused) }
+    /// LMDB registers a reader by locking the byte of the lock file at the offset of its process number. For a
+    /// byte that another process has locked, the system returns either of two errors.
+    package var isNumberTaken: Bool { call == "mdb_txn_begin" && (status == EAGAIN || status == EACCES) }
     /// The error if every reader slot is in use.
     static var readersFull: Self { Self(call: "mdb_txn_begin", status: MDB_READERS_FULL) }
     /// Whether every reader slot is in use.
@@ -42,7 +44,3 @@ package struct LMDBError: Error, Sendable, Hashable, CustomStringConvertible {
 @inline(__always) func check(_ call: StaticString, _ status: CInt) throws(LMDBError) {
     guard status == MDB_SUCCESS else { throw LMDBError(call: "\(call)", status: status) }
 }
-
-/// `EAGAIN` and `EACCES`; the system returns either one for a lock that another process holds.
-private let againLater: CInt = 11
-private let accessRefused: CInt = 13

@@ -63,12 +63,6 @@ package struct Database: Sendable, Hashable {
         Int(try statistics(database).ms_entries)
     }
 
-    /// The number of pages that a database uses.
-    package func pages(_ database: Database) throws(LMDBError) -> Int {
-        let stat = try statistics(database)
-        return stat.ms_branch_pages + stat.ms_leaf_pages + stat.ms_overflow_pages
-    }
-
     /// The size of a page in bytes.
     package func pageSize() throws(LMDBError) -> Int {
         Int(try statistics(Database(handle: 0)).ms_psize)
@@ -190,20 +184,16 @@ package struct Database: Sendable, Hashable {
     /// - Throws: `MDB_CORRUPTED` if another pair is the first, or if the value refers to pages of other data. Nothing
     ///   has changed then.
     package mutating func deleteFirst(_ key: [UInt8], in database: Database) throws(LMDBError) {
-        var cursor: OpaquePointer?
-        try check("mdb_cursor_open", unsafe mdb_cursor_open(pointer, database.handle, &cursor))
-        guard let cursor = unsafe cursor else { preconditionFailure("mdb_cursor_open gave no cursor") }
+        let cursor = try unsafe openCursor(database)
         defer { unsafe mdb_cursor_close(cursor) }
         let pair = unsafe pair(MDB_FIRST, MDB_val(), cursor)
         let isIt = unsafe key.withUnsafeBytes { key in
             unsafe pair.status == MDB_SUCCESS
                 && UnsafeRawBufferPointer(start: pair.key.mv_data, count: pair.key.mv_size).elementsEqual(key)
         }
-        guard !isIt else {
-            _ = try unsafe pair.run(pageSize: try pageSize())
-            return try check("mdb_cursor_del", unsafe mdb_cursor_del(cursor, 0))
-        }
-        throw LMDBError(call: "the first pair of a table", status: MDB_CORRUPTED)
+        guard isIt else { throw LMDBError(call: "the first pair of a table", status: MDB_CORRUPTED) }
+        _ = try unsafe pair.run(pageSize: try pageSize())
+        try check("mdb_cursor_del", unsafe mdb_cursor_del(cursor, 0))
     }
 
     /// Removes all pairs, in a time that depends on the number of pages, not of pairs.
@@ -263,9 +253,7 @@ package struct Database: Sendable, Hashable {
         _ key: [UInt8],
         in database: Database
     ) throws(LMDBError) -> (pointer: OpaquePointer, isLarge: Bool)? {
-        var cursor: OpaquePointer?
-        try check("mdb_cursor_open", unsafe mdb_cursor_open(pointer, database.handle, &cursor))
-        guard let cursor = unsafe cursor else { preconditionFailure("mdb_cursor_open gave no cursor") }
+        let cursor = try unsafe openCursor(database)
         do throws(LMDBError) {
             let pair = unsafe pair(MDB_SET_KEY, at: key, cursor)
             if unsafe pair.status == MDB_NOTFOUND {
@@ -283,10 +271,16 @@ package struct Database: Sendable, Hashable {
     /// A cursor over a database, before its first pair.
     @_lifetime(borrow self)
     package func cursor(_ database: Database) throws(LMDBError) -> Cursor {
+        let cursor = try unsafe openCursor(database)
+        return unsafe _overrideLifetime(Cursor(cursor), borrowing: self)
+    }
+
+    /// The caller must close the cursor.
+    @inline(__always) private func openCursor(_ database: Database) throws(LMDBError) -> OpaquePointer {
         var cursor: OpaquePointer?
         try check("mdb_cursor_open", unsafe mdb_cursor_open(pointer, database.handle, &cursor))
         guard let cursor = unsafe cursor else { preconditionFailure("mdb_cursor_open gave no cursor") }
-        return unsafe _overrideLifetime(Cursor(cursor), borrowing: self)
+        return unsafe cursor
     }
 }
 
