@@ -171,7 +171,15 @@ package enum FaultPoint: String, Sendable, CaseIterable {
     }
 
     /// A separate function, so that the call above stays a load and a branch.
-    @inline(never) private static func visit(_ point: FaultPoint) { watch.visit(point) }
+    @inline(never) private static func visit(_ point: FaultPoint) {
+        watch.withLock { watch in
+            try? watch.log?.write(Array((point.rawValue + "\n").utf8))
+            guard watch.point == point else { return }
+            watch.left -= 1
+            // This call does not return.
+            if watch.left == 0 { _ = kill(getpid(), SIGKILL) }
+        }
+    }
 
     /// Arms the process if its environment has the variables.
     ///
@@ -180,49 +188,32 @@ package enum FaultPoint: String, Sendable, CaseIterable {
     ///
     /// - Returns: False if a variable has an invalid value; nothing is armed then.
     package static func arm() -> Bool {
-        var kill: (point: FaultPoint, count: Int)?
+        var wanted = Watch()
         if let text = System.variable("HOLDFAST_FAULT") {
             let parts = text.split(separator: ":", omittingEmptySubsequences: false)
             guard parts.count == 2, let point = FaultPoint(rawValue: String(parts[0])), let count = Int(parts[1]),
                 count > 0
             else { return false }
-            kill = (point, count)
+            (wanted.point, wanted.left) = (point, count)
         }
-        var log: File?
         if let path = System.variable("HOLDFAST_FAULT_LOG") {
             guard let file = try? File(appendingTo: path) else { return false }
-            log = file
+            wanted.log = file
         }
-        guard kill != nil || log != nil else { return true }
-        watch.set(kill, log)
+        guard wanted.point != nil || wanted.log != nil else { return true }
+        watch.withLock { $0 = wanted }
         armed.store(true, ordering: .releasing)
         return true
     }
 
-    private static let armed = Atomic<Bool>(false)
-    private static let watch = FaultWatch()
-}
-
-/// The actions of an armed process at a point.
-private final class FaultWatch: Sendable {
-    private struct State: Sendable {
+    /// What an armed process does at a point.
+    private struct Watch: Sendable {
         var point: FaultPoint?
+        /// The number of visits to `point` until the kill.
         var left = 0
         var log: File?
     }
-    private let state = Lock(State())
 
-    func set(_ kill: (point: FaultPoint, count: Int)?, _ log: File?) {
-        state.withLock { $0 = State(point: kill?.point, left: kill?.count ?? 0, log: log) }
-    }
-
-    func visit(_ point: FaultPoint) {
-        state.withLock { state in
-            try? state.log?.write(Array((point.rawValue + "\n").utf8))
-            guard state.point == point else { return }
-            state.left -= 1
-            // This call does not return.
-            if state.left == 0 { _ = kill(getpid(), SIGKILL) }
-        }
-    }
+    private static let armed = Atomic<Bool>(false)
+    private static let watch = Lock(Watch())
 }
