@@ -22,13 +22,18 @@ private import Glibc
         unsafe request[1] = lock.kind
         let status = unsafe holdfast_lock_begin(&thread, request)
         guard status == 0 else {
-            unsafe request.deallocate()
             hasEnded = true
             throw SystemError(call: "pthread_create", number: status, path: file.path)
         }
     }
 
-    deinit { end(isJoined: false) }
+    deinit {
+        if !hasEnded {
+            pthread_cancel(thread)
+            pthread_join(thread, nil)
+        }
+        unsafe request.deallocate()
+    }
 
     /// Waits for the given time; the request keeps its place in the queue.
     ///
@@ -36,19 +41,8 @@ private import Glibc
     func wait(milliseconds: Int64) -> Bool {
         let end = System.monotonicNanoseconds &+ UInt64(clamping: milliseconds) &* 1_000_000
         var time = timespec(tv_sec: Int(end / 1_000_000_000), tv_nsec: Int(end % 1_000_000_000))
-        guard !hasEnded, unsafe pthread_clockjoin_np(thread, nil, CLOCK_MONOTONIC, &time) == 0 else { return hasEnded }
-        self.end(isJoined: true)
-        return true
-    }
-
-    private func end(isJoined: Bool) {
-        guard !hasEnded else { return }
-        hasEnded = true
-        if !isJoined {
-            pthread_cancel(thread)
-            pthread_join(thread, nil)
-        }
-        unsafe request.deallocate()
+        if !hasEnded { hasEnded = unsafe pthread_clockjoin_np(thread, nil, CLOCK_MONOTONIC, &time) == 0 }
+        return hasEnded
     }
 }
 
