@@ -44,17 +44,17 @@ package struct FileIdentity: Sendable, Hashable {
     package let descriptor: CInt
     package let path: String
 
-    /// Opens `path`; `flags` are those of `open(2)`, and `mode` is for a new file.
-    package init(_ path: String, _ flags: CInt, mode: UInt32 = 0o600) throws(SystemError) {
-        let descriptor = unsafe Glibc.open(path, flags | O_CLOEXEC, mode)
+    /// Opens `path` with the `flags` of `open(2)`; only its owner can use a new file.
+    package init(_ path: String, _ flags: CInt) throws(SystemError) {
+        let descriptor = unsafe Glibc.open(path, flags | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { throw SystemError(call: "open", number: errno, path: path) }
         self.descriptor = descriptor
         self.path = path
     }
 
     /// Opens a file of a store; throws `EINVAL` for anything but a regular file, and does not wait for a pipe's writer.
-    package convenience init(regular path: String, _ flags: CInt, mode: UInt32 = 0o600) throws(SystemError) {
-        try self.init(path, flags | O_NONBLOCK, mode: mode)
+    package convenience init(regular path: String, _ flags: CInt) throws(SystemError) {
+        try self.init(path, flags | O_NONBLOCK)
         guard try status().st_mode & S_IFMT == S_IFREG else {
             throw SystemError(call: "open", number: EINVAL, path: path)
         }
@@ -110,11 +110,8 @@ package struct FileIdentity: Sendable, Hashable {
     /// Reads from the file's position to its end.
     func readAll() throws(SystemError) -> [UInt8] {
         var bytes: [UInt8] = []
-        while true {
-            let piece = try read(atMost: 64 << 10)
-            if piece.isEmpty { return bytes }
-            bytes += piece
-        }
+        while case let piece = try read(atMost: 64 << 10), !piece.isEmpty { bytes += piece }
+        return bytes
     }
 
     private func fill(_ count: Int, with call: (UnsafeMutableRawPointer?, Int) -> Int) throws(SystemError) -> [UInt8] {

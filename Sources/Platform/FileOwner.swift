@@ -1,4 +1,4 @@
-// Unsafe: paths and stat buffers are passed to C as pointers that are valid for the call.
+// Unsafe: paths are passed to C as pointers that are valid for the call.
 
 private import CPlatform
 private import Glibc
@@ -15,22 +15,13 @@ struct FileOwner {
     /// Files beside a data file need the same owner, so that a command run by root does not lock a service out of its
     /// own store.
     init(ofFilesBeside data: String) throws(SystemError) {
-        var status = stat()
-        if unsafe stat(data, &status) == 0 {
-            (user, group, mode) = (status.st_uid, status.st_gid, status.st_mode & 0o777)
-            return
-        }
-        let directory = FileSystem.parent(of: data)
-        guard unsafe stat(directory, &status) == 0 else {
-            throw SystemError(call: "stat", number: errno, path: directory)
-        }
-        (user, group, mode) = (status.st_uid, status.st_gid, nil)
+        let file = try? FileSystem.status(of: data)
+        let status = if let file { file } else { try FileSystem.status(of: FileSystem.parent(of: data)) }
+        (user, group, mode) = (status.st_uid, status.st_gid, file.map { $0.st_mode & 0o777 })
     }
 
     /// Whether a new file of this process has this owner and these permissions by default.
-    func isOwn(_ newMode: UInt32) -> Bool {
-        user == geteuid() && group == getegid() && (mode ?? newMode) == newMode
-    }
+    var isOwn: Bool { user == geteuid() && group == getegid() && (mode == nil || mode == 0o600) }
 
     /// Gives a new file this owner and these permissions, as far as the system allows it.
     func take(_ file: File) throws(SystemError) {
@@ -81,7 +72,7 @@ extension File {
     /// - Throws: `EEXIST` if the file exists.
     package static func make(_ path: String, _ flags: CInt, beside data: String) throws(SystemError) -> File {
         let owner = try FileOwner(ofFilesBeside: data)
-        if !owner.isOwn(0o600), let file = try? File(FileSystem.parent(of: path), O_RDWR | CInt(holdfast_unnamed)) {
+        if !owner.isOwn, let file = try? File(FileSystem.parent(of: path), O_RDWR | CInt(holdfast_unnamed)) {
             try owner.take(file)
             let source = "/proc/self/fd/\(file.descriptor)"
             if unsafe linkat(AT_FDCWD, source, AT_FDCWD, path, AT_SYMLINK_FOLLOW) == 0 {
@@ -91,7 +82,7 @@ extension File {
         }
         // The file system does not support unnamed files, or the owner is correct by default.
         let file = try File(path, flags | O_CREAT | O_EXCL | O_NOFOLLOW)
-        if !owner.isOwn(0o600) { try owner.take(file) }
+        if !owner.isOwn { try owner.take(file) }
         return file
     }
 }

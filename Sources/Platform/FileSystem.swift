@@ -1,7 +1,7 @@
 // Unsafe: paths, directory streams and stat buffers are passed to C as pointers that are valid for one call or loop.
 
-private import CPlatform
-private import Glibc
+internal import CPlatform
+internal import Glibc
 
 /// The kind of a file system, according to `statfs`.
 package enum FileSystemKind: Sendable, Hashable {
@@ -47,21 +47,18 @@ package enum FileSystem {
     }
 
     /// Whether a symbolic link is at `path`.
-    package static func isLink(_ path: String) -> Bool {
-        var status = stat()
-        return unsafe lstat(path, &status) == 0 && status.st_mode & S_IFMT == S_IFLNK
-    }
+    package static func isLink(_ path: String) -> Bool { entryType(path) == S_IFLNK }
 
     /// Whether `path` itself is a socket.
-    package static func isSocket(_ path: String) -> Bool {
-        var status = stat()
-        return unsafe lstat(path, &status) == 0 && status.st_mode & S_IFMT == S_IFSOCK
-    }
+    package static func isSocket(_ path: String) -> Bool { entryType(path) == S_IFSOCK }
 
     /// Whether anything is at `path`, including a dangling symbolic link.
-    package static func exists(_ path: String) -> Bool {
+    package static func exists(_ path: String) -> Bool { entryType(path) != nil }
+
+    /// The type of `path` itself, without following a link; nil if the system does not find it.
+    private static func entryType(_ path: String) -> mode_t? {
         var status = stat()
-        return unsafe lstat(path, &status) == 0
+        return unsafe lstat(path, &status) == 0 ? status.st_mode & S_IFMT : nil
     }
 
     /// Whether a directory is at `path`.
@@ -106,8 +103,7 @@ package enum FileSystem {
 
     /// The device and the inode of a file or a directory.
     package static func identity(of path: String) throws(SystemError) -> FileIdentity {
-        var status = stat()
-        try check("stat", path, unsafe stat(path, &status))
+        let status = try status(of: path)
         return FileIdentity(device: UInt64(status.st_dev), inode: UInt64(status.st_ino))
     }
 
@@ -119,10 +115,13 @@ package enum FileSystem {
     }
 
     /// The user ID of a file's owner.
-    package static func owner(of path: String) throws(SystemError) -> UInt32 {
+    package static func owner(of path: String) throws(SystemError) -> UInt32 { try status(of: path).st_uid }
+
+    /// The status of a file or a directory; this follows links.
+    static func status(of path: String) throws(SystemError) -> stat {
         var status = stat()
         try check("stat", path, unsafe stat(path, &status))
-        return status.st_uid
+        return status
     }
 
     /// The parent directory of `path`.
@@ -176,10 +175,9 @@ package enum FileSystem {
     /// The kind of a FUSE file system, from the list of mounts, because all FUSE file systems have the same magic
     /// number.
     private static func fuse(at path: String) throws(SystemError) -> FileSystemKind {
-        var status = stat()
-        try check("stat", path, unsafe stat(path, &status))
+        let device = try identity(of: path).device
         let text = String(decoding: (try? File("/proc/self/mountinfo", O_RDONLY).readAll()) ?? [], as: UTF8.self)
-        let type = MountTable(text).type(of: realPath(path), device: UInt64(status.st_dev))
+        let type = MountTable(text).type(of: realPath(path), device: device)
         let kind = FileSystemKind.fuse(type)
         guard case .network(let name) = kind, System.variable(trustVariable) == "1" else { return kind }
         return .program(name)

@@ -7,11 +7,6 @@ private import Glibc
 package struct TerminalSize: Sendable, Hashable {
     package var rows: Int
     package var columns: Int
-
-    package init(rows: Int, columns: Int) {
-        self.rows = rows
-        self.columns = columns
-    }
 }
 
 extension File {

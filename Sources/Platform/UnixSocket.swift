@@ -112,7 +112,9 @@ private import Glibc
         return sent >= 0 ? sent : errno == EAGAIN || errno == EINTR ? 0 : nil
     }
 
-    /// Blocks this thread until the socket is ready, or has ended; false after the time, of which -1 has no end.
+    /// Blocks this thread until the socket is ready, or has ended; returns false when the time is over.
+    ///
+    /// A time of -1 means no limit.
     package func wait(until readiness: Readiness, milliseconds: Int64) -> Bool {
         var polls = [pollfd(fd: file.descriptor, events: readiness.events, revents: 0)]
         while true {
