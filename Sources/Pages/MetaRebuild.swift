@@ -53,32 +53,29 @@ extension PageFile {
             for number in stride(from: 2, to: end, by: 1) {
                 let kind = try file.header(of: number)
                 guard kind.number == number, kind.flags == 1 || kind.flags == 2 else { continue }
-                let page: Page
                 do throws(PageError) {
-                    page = try file.page(number)
-                } catch {
-                    guard error.system == nil else { throw error }
-                    continue
-                }
-                guard page.count > 0 else { continue }
-                if !page.isLeaf {
-                    branches.append((number, (0..<page.count).map { page.child($0) }))
-                } else if (0..<page.count).allSatisfy({ if case .tree = page.value($0) { true } else { false } }) {
-                    tables.append(number)
-                } else if let leaf = try Self.freeLeaf(page, file, below: end) {
-                    freed += UInt64(leaf.freed.count)
-                    freeLeaves.append(leaf)
-                    // A real free list has each page only once per commit. With this many pages, the file is not a
-                    // store's.
-                    if freed / 8 > end {
-                        freeLeaves = []
-                        return
+                    let page = try file.page(number)
+                    if !page.isLeaf {
+                        branches.append((number, (0..<page.count).map { page.child($0) }))
+                    } else if (0..<page.count).allSatisfy({ if case .tree = page.value($0) { true } else { false } }) {
+                        tables.append(number)
+                    } else if let leaf = try Self.freeLeaf(page, file, below: end) {
+                        freed += UInt64(leaf.freed.count)
+                        freeLeaves.append(leaf)
                     }
+                } catch {
+                    // A damaged page belongs to no list.
+                    guard error.system == nil else { throw error }
+                }
+                // A real free list has each page only once per commit. With this many pages, the file is not a store's.
+                if freed / 8 > end {
+                    freeLeaves = []
+                    return
                 }
             }
         }
 
-        /// Decodes a leaf page of the free list; returns nil for other leaf pages.
+        /// Decodes a leaf page of the free list; returns nil or throws for other leaf pages.
         private static func freeLeaf(_ page: Page, _ file: PageFile, below end: UInt64) throws(PageError) -> FreeLeaf? {
             var (newest, freed): (UInt64, [UInt64]) = (0, [])
             for node in 0..<page.count {
@@ -86,13 +83,8 @@ extension PageFile {
                 let key = page.key(node)
                 guard key.count == 8, key.span.little64(at: 0) > newest else { return nil }
                 newest = key.span.little64(at: 0)
-                do throws(PageError) {
-                    let row = try file.value(page.value(node), on: page, lastPage: end - 1)
-                    freed += try PageSnapshot.identifiers(row, page: page.number)
-                } catch {
-                    guard error.system == nil else { throw error }
-                    return nil
-                }
+                let row = try file.value(page.value(node), on: page, lastPage: end - 1)
+                freed += try PageSnapshot.identifiers(row, page: page.number)
             }
             return freed.allSatisfy { $0 >= 2 && $0 < end }
                 ? FreeLeaf(page: page.number, newest: newest, freed: freed) : nil

@@ -59,10 +59,11 @@ package struct Page: Sendable {
             }
             let keySize = Int(span.little16(at: node + 6))
             var end = node + Self.nodeHeaderSize + keySize
+            // Only the first node of a branch can have an empty key.
+            guard keySize <= Self.keySizeMax, keySize > 0 || !isLeaf && index == 0 else {
+                throw refuse("node \(index) has a key of \(keySize) bytes")
+            }
             if isLeaf {
-                guard keySize >= 1, keySize <= Self.keySizeMax else {
-                    throw refuse("node \(index) has a key of \(keySize) bytes")
-                }
                 let flags = span.little16(at: node + 4)
                 switch flags {
                 case Self.plain: end += Int(span.little32(at: node))
@@ -72,10 +73,6 @@ package struct Page: Sendable {
                 }
                 if flags == Self.table, Int(span.little32(at: node)) != TreeRecord.size {
                     throw refuse("node \(index) has a table record of \(span.little32(at: node)) bytes")
-                }
-            } else {
-                guard keySize <= Self.keySizeMax, keySize > 0 || index == 0 else {
-                    throw refuse("node \(index) has a key of \(keySize) bytes")
                 }
             }
             guard end <= span.count else { throw refuse("node \(index) ends outside the page") }
@@ -219,7 +216,7 @@ package struct Page: Sendable {
         var high = count
         while low < high {
             let middle = (low + high) / 2
-            if isBelow(middle, key) { low = middle + 1 } else { high = middle }
+            if bytes[keyRange(middle)].lexicographicallyPrecedes(key) { low = middle + 1 } else { high = middle }
         }
         return low
     }
@@ -235,10 +232,6 @@ package struct Page: Sendable {
             return bytes[first].lexicographicallyPrecedes(bytes[second])
         }
         return bytes.span.little64(at: first.lowerBound) < bytes.span.little64(at: second.lowerBound)
-    }
-
-    private func isBelow(_ index: Int, _ key: [UInt8]) -> Bool {
-        bytes[keyRange(index)].lexicographicallyPrecedes(key)
     }
 
     /// Whether a key comes before another one: by its bytes, or as a native integer, as in the free list.

@@ -17,13 +17,13 @@ package struct PageCursor {
     private let lastPage: UInt64
     /// Whether the keys are native integers, as in the free list.
     private let isByNumber: Bool
+    /// The pages from the root to the current leaf page; empty at the end.
     private var steps: [Step] = []
     private var visited: UInt64 = 0
     /// The position before the start of the iteration; nil if it started at the first pair.
     private var before: (page: Page, node: Int)?
     /// The number of pairs so far; nil if the iteration did not start at the first pair.
     private var pairs: UInt64? = 0
-    private var isAtEnd = false
     /// The current pair's key.
     package private(set) var key: [UInt8] = []
     private var hasKey = false
@@ -47,10 +47,7 @@ package struct PageCursor {
         guard !tree.isEmptyByHalf else {
             throw PageError("a tree without pages has the counts of \(tree.depth) levels and \(tree.entries) pairs")
         }
-        guard !tree.isEmpty else {
-            isAtEnd = true
-            return
-        }
+        guard !tree.isEmpty else { return }
         guard tree.depth >= 1, tree.depth <= Self.depthMax else {
             throw PageError("a tree has an invalid depth of \(tree.depth) levels", page: tree.root)
         }
@@ -84,14 +81,12 @@ package struct PageCursor {
 
     /// Moves to the next pair; returns false at the end.
     package mutating func next() throws(PageError) -> Bool {
-        guard !isAtEnd else { return false }
         guard let leaf = steps.last else { return false }
         if hasKey || leaf.node >= leaf.page.count {
             steps[steps.count - 1].node += hasKey ? 1 : 0
             while let step = steps.last, step.node >= step.page.count {
                 steps.removeLast()
                 guard !steps.isEmpty else {
-                    isAtEnd = true
                     guard pairs == nil || pairs == tree.entries else {
                         throw PageError(
                             "a tree has \(pairs ?? 0) pairs, but should have \(tree.entries)",
@@ -139,12 +134,12 @@ package struct PageCursor {
             guard visited <= lastPage else { throw PageError("a tree refers to a page more than once", page: number) }
             let page = try page(number, at: steps.count + 1, below: steps.last?.page)
             let bounds = steps.last.map { $0.page.bounds(ofChild: $0.node, in: $0.bounds) } ?? Page.Bounds()
-            let isLast = page.isLeaf
-            if !isLast { try page.verify(bounds, isByNumber: isByNumber) }
+            if !page.isLeaf { try page.verify(bounds, isByNumber: isByNumber) }
             let node =
-                start.isEmpty ? 0 : isLast ? page.firstNode(atOrAbove: start, from: 0) : page.branchNode(for: start)
+                start.isEmpty
+                ? 0 : page.isLeaf ? page.firstNode(atOrAbove: start, from: 0) : page.branchNode(for: start)
             steps.append(Step(page: page, node: node, bounds: bounds))
-            if isLast { return }
+            if page.isLeaf { return }
             number = page.child(node)
         }
     }

@@ -85,8 +85,8 @@ package struct PageWalk: Sendable {
         compare(tables.map(\.1))
         listed = reached
         entries = tables.reduce(0) { $0 &+ $1.1.entries }
-        for (name, tree) in tables { try walk(name, tree) { (_, _, _) in } }
-        if depth >= .trees { try count() }
+        for (name, tree) in tables { try walk(name, tree) { _, _ in } }
+        if depth >= .trees { findLeaks() }
     }
 
     private mutating func note(
@@ -123,9 +123,9 @@ package struct PageWalk: Sendable {
 
     private mutating func walkFreeList() throws(PageError) {
         let name = Self.freeListName
-        var rows: [(page: UInt64, key: [UInt8], value: Page.Value, leaf: Page)] = []
-        try walk(name, meta.free, isByNumber: true) { (page, node, leaf) in
-            rows.append((page, leaf.key(node), leaf.value(node), leaf))
+        var rows: [(key: [UInt8], value: Page.Value, leaf: Page)] = []
+        try walk(name, meta.free, isByNumber: true) { leaf, node in
+            rows.append((leaf.key(node), leaf.value(node), leaf))
         }
         // Every commit after the first one frees pages, and adds them to the free list under its own number, which is
         // then the last one.
@@ -140,13 +140,12 @@ package struct PageWalk: Sendable {
         for row in rows {
             do throws(PageError) {
                 guard row.key.count == 8 else {
-                    throw PageError("a row of the free list has a key of \(row.key.count) bytes", page: row.page)
+                    throw PageError("a row of the free list has a key of \(row.key.count) bytes", page: row.leaf.number)
                 }
-                let ids = try identifiers(row.value, row.leaf)
-                for id in ids {
+                for id in try identifiers(row.value, row.leaf) {
                     guard id >= 2, id < free.end else {
                         let message = "the free list has page \(id), which the file does not have"
-                        note("free", message, name, page: row.page)
+                        note("free", message, name, page: row.leaf.number)
                         continue
                     }
                     if !free.insert(id) { note("free", "it is in the free list twice", name, page: id) }
@@ -155,7 +154,7 @@ package struct PageWalk: Sendable {
             } catch {
                 guard error.system == nil else { throw error }
                 isWhole = false
-                note("free", error.what, name, page: error.page ?? row.page)
+                note("free", error.what, name, page: error.page ?? row.leaf.number)
             }
         }
     }
@@ -170,11 +169,11 @@ package struct PageWalk: Sendable {
     private mutating func walkTables() throws(PageError) -> [(String, TreeRecord)] {
         var tables: [(String, TreeRecord)] = []
         var others: [UInt64] = []
-        try walk(Self.tableListName, meta.main) { (page, node, leaf) in
+        try walk(Self.tableListName, meta.main) { leaf, node in
             if case .tree(let tree) = leaf.value(node) {
                 tables.append((String(decoding: leaf.key(node), as: UTF8.self), tree))
             } else {
-                others.append(page)
+                others.append(leaf.number)
             }
         }
         for page in others {
@@ -199,7 +198,7 @@ package struct PageWalk: Sendable {
         _ name: String,
         _ tree: TreeRecord,
         isByNumber: Bool = false,
-        _ pair: (_ page: UInt64, _ node: Int, _ leaf: Page) -> Void
+        _ pair: (_ leaf: Page, _ node: Int) -> Void
     ) throws(PageError) {
         guard !tree.isEmptyByHalf else {
             isWhole = false
@@ -221,7 +220,7 @@ package struct PageWalk: Sendable {
             isWhole = false
             return note("flags", "the tree has the flags \(tree.flags)", name, page: tree.root)
         }
-        var counted = TreeRecord(root: tree.root, depth: tree.depth)
+        var counted = TreeRecord(root: tree.root, depth: tree.depth, flags: tree.flags)
         var visits = [Visit(page: tree.root, level: 1)]
         var isDamaged = false
         while let visit = visits.popLast() {
@@ -255,7 +254,7 @@ package struct PageWalk: Sendable {
                     if case .overflow(let first, let size) = page.value(node) {
                         counted.overflowPages += try useValue(first, size, name, visit.page)
                     }
-                    pair(visit.page, node, page)
+                    pair(page, node)
                 }
             } else {
                 counted.branchPages += 1
@@ -268,7 +267,6 @@ package struct PageWalk: Sendable {
                 }
             }
         }
-        counted.flags = tree.flags
         if !readsValues(of: name) { counted.overflowPages = tree.overflowPages }
         // Damage also changes the counts, but was already reported.
         if !isDamaged, counted != tree {
@@ -325,11 +323,8 @@ package struct PageWalk: Sendable {
         for tree in tables where !tree.isEmpty && free.contains(tree.root) {
             note("free", "it is the root of a table, but is in the free list", page: tree.root)
         }
-        let lists = [meta.free, meta.main]
-        let used = (tables + lists).reduce(2 + UInt64(free.count)) { (sum, tree) in
-            let pages = tree.branchPages.addingReportingOverflow(tree.leafPages).partialValue
-            return sum.addingReportingOverflow(pages.addingReportingOverflow(tree.overflowPages).partialValue)
-                .partialValue
+        let used = (tables + [meta.free, meta.main]).reduce(2 + free.count) { sum, tree in
+            sum &+ tree.branchPages &+ tree.leafPages &+ tree.overflowPages
         }
         if used > meta.lastPage + 1 {
             let message = "\(used) pages are in use or free, but the last one is page \(meta.lastPage)"
@@ -338,10 +333,9 @@ package struct PageWalk: Sendable {
     }
 
     /// Finds pages that are neither in use nor free.
-    private mutating func count() throws(PageError) {
+    private mutating func findLeaks() {
         guard isWhole else { return }
-        var leaked: UInt64 = 0
-        for page in 2..<reached.end where !reached.contains(page) && !free.contains(page) { leaked += 1 }
+        let leaked = (2..<reached.end).count { !reached.contains($0) && !free.contains($0) }
         if leaked > 0 {
             note(
                 "leaked",
