@@ -8,17 +8,14 @@ extension HoldfastError {
 
     package var members: [(String, JSON)] {
         JSON.members([
-            "code": .string(code.description), "region": region.map { .string($0.rawValue) },
-            "message": .string(message), "role": role.map { .string($0.rawValue) },
-            "state": state.map { .string($0.rawValue) }, "attempted": attempted.map { .string($0) },
-            (code == .staleEpoch ? "current" : "count"): count.map { .unsigned($0) },
-            (code == .full || code == .tooLarge ? "limit" : "field"): field.map { .string($0) },
-            "index": index.map { .integer(Int64($0)) }, "origin": identity.map { .string($0.origin.rawValue) },
-            "incarnation": identity.map { .unsigned($0.incarnation) },
-            "sequence": identity.map { .unsigned($0.sequence) },
-            "floor": floor.map {
-                .object([("incarnation", .unsigned($0.incarnation)), ("sequence", .unsigned($0.sequence))])
-            }, "path": path.map { .string($0) }, "systemCall": systemCall.map { .string($0) },
+            "code": code.description.json, "region": region?.json, "message": message.json,
+            "role": role?.rawValue.json, "state": state?.rawValue.json, "attempted": attempted?.json,
+            (code == .staleEpoch ? "current" : "count"): count?.json,
+            (code == .full || code == .tooLarge ? "limit" : "field"): field?.json, "index": index?.json,
+            "origin": identity?.origin.json, "incarnation": identity?.incarnation.json,
+            "sequence": identity?.sequence.json,
+            "floor": floor.map { .object([("incarnation", $0.incarnation.json), ("sequence", $0.sequence.json)]) },
+            "path": path?.json, "systemCall": systemCall?.json,
         ])
     }
 }
@@ -26,7 +23,7 @@ extension HoldfastError {
 // MARK: - Between processes
 
 extension HoldfastError {
-    /// All that another process needs to treat the error as its own, but for the path, which can differ there.
+    /// The members from which another process rebuilds the error; they omit the path, which can differ there.
     package var allMembers: Members {
         let marks = text.parts.contains { $0.meaning != nil }
         let more: Members = [

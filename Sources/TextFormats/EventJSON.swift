@@ -10,16 +10,12 @@ extension FailoverEvent: JSONReadable {
         case .demoted(let now): epoch = now
         case .replayed(let entries): more = [("replayed", .unsigned(entries))]
         case .readmitted(let forced) where forced: more = [("forced", .bool(true))]
-        case .configured(let added, let removed):
-            more = [("added", added), ("removed", removed)].map { name, regions in
-                (name, .array(regions.map { .string($0.rawValue) }))
-            }
+        case .configured(let added, let removed): more = [("added", added.json), ("removed", removed.json)]
         default: break
         }
         let members = JSON.members([
-            "event": .string(name), "region": region.map { .string($0.rawValue) },
-            "replaced": replaced.map { .string($0.rawValue) }, "atMs": .integer(at.milliseconds),
-            "epoch": epoch.map { .unsigned($0) },
+            "event": name.json, "region": region?.json, "replaced": replaced?.json, "atMs": at.json,
+            "epoch": epoch?.json,
         ])
         return .object(members + more)
     }

@@ -9,9 +9,8 @@ extension FailoverPlan {
             return region.json(choice: region.obstacle == nil ? choice : nil)
         }
         return .object([
-            ("epoch", .unsigned(epoch)), ("actingPrimary", .string(actingPrimary.rawValue)),
-            ("successor", successor.map { .string($0.rawValue) } ?? .null), ("regions", .array(rows)),
-            ("next", next.map { .string($0) } ?? .null),
+            ("epoch", epoch.json), ("actingPrimary", actingPrimary.json), ("successor", successor.json),
+            ("regions", rows.json), ("next", next.json),
         ])
     }
 }
@@ -20,7 +19,7 @@ extension FailoverPlan.Region {
     fileprivate func json(choice: UInt64?) -> JSON {
         .object(
             [
-                ("region", .string(status.region.rawValue)), ("choice", choice.map { .unsigned($0) } ?? .null),
+                ("region", status.region.json), ("choice", choice.json),
                 ("role", .string(status.role.rawValue)), ("state", .string(status.state.rawValue)),
                 ("silenceMs", .integer(silenceMilliseconds)), ("isBehind", .bool(isBehind)),
                 ("reason", obstacle.map { .string($0.message) } ?? .null),
@@ -39,9 +38,9 @@ extension FailoverPlan.Region {
 }
 
 extension Promotion {
-    /// The numbers of what the new acting primary lacks, by a plan made after the promotion; none without a plan.
+    /// The counts of what the new acting primary lacks, from a plan made after the promotion.
     ///
-    /// The lead has changed, so report that even if the plan cannot be read.
+    /// Without a plan the result is empty, because the caller must report the promotion even then.
     package func missing(_ plan: FailoverPlan?) -> [(String, JSON)] {
         var region = plan?.regions.first { $0.status.region == promoted }
         region?.pending = pending
