@@ -19,21 +19,15 @@ package struct InputObject {
     /// Whether the next object continues `text`.
     package var hasRest = false
 
-    /// Makes an object from a separate text.
-    package init(_ text: [UInt8]) {
-        self.init(text: text[...], line: 1, number: 1)
-    }
-
-    init(text: ArraySlice<UInt8>, line: UInt64, number: UInt64) {
-        self.text = text
-        self.line = line
-        self.number = number
-    }
-
     /// The object's place in the input; `line` counts from the object's first line.
     package func place(line offset: UInt64 = 0) -> InputPlace {
         InputPlace(line: line + offset, object: isAlone ? nil : number)
     }
+}
+
+extension InputObject {
+    /// Makes an object from a separate text.
+    package init(_ text: [UInt8]) { self.init(text: text[...], line: 1, number: 1) }
 }
 
 /// The place of an object in an input.

@@ -15,14 +15,12 @@ struct JSONReader: ~Escapable {
 
     /// Parses the text as a single value.
     mutating func document() throws(JSONError) -> JSON {
-        let value = try value(depth: 0)
+        let value = try value()
         try scanner.end()
         return value
     }
 
-    mutating func value() throws(JSONError) -> JSON { try value(depth: 0) }
-
-    private mutating func value(depth: Int) throws(JSONError) -> JSON {
+    mutating func value(depth: Int = 0) throws(JSONError) -> JSON {
         guard depth <= Self.depthMax else { throw scanner.error("more than \(Self.depthMax) levels of nesting") }
         values += 1
         guard values <= Self.valuesMax else { throw scanner.error("more than \(Self.valuesMax) values") }

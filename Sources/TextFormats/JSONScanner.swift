@@ -199,9 +199,10 @@ struct JSONScanner: ~Escapable {
 
     // MARK: Numbers
 
-    /// Whether a minus sign and a digit come next.
-    var isNegative: Bool {
-        index + 1 < bytes.count && bytes[index] == UInt8(ascii: "-") && (0x30...0x39).contains(bytes[index + 1])
+    /// Whether a digit comes next, with or without a minus sign.
+    var isAtNumber: Bool {
+        let place = next == UInt8(ascii: "-") ? index + 1 : index
+        return place < bytes.count && (0x30...0x39).contains(bytes[place])
     }
 
     /// Reads a number, and returns its range.

@@ -69,17 +69,13 @@ package struct ObjectSplitter {
     package mutating func next() -> InputObject? {
         if scan == nil, let fault = findObject() { return fault }
         guard var scan else { return nil }
-        var isFound = scan.run(bytes.span, around)
-        if !isFound, isAtEnd {
-            scan.finish(bytes.count)
-            isFound = true
-        }
-        guard isFound else {
-            guard scan.index - scan.start > (isRest ? 1 << 20 : lengthMax) else {
+        if !scan.run(bytes.span, around) {
+            guard isAtEnd else {
+                if scan.index - scan.start > (isRest ? 1 << 20 : lengthMax) { return part(scan) }
                 self.scan = scan
                 return nil
             }
-            return part(scan)
+            scan.finish(bytes.count)
         }
         self.scan = nil
         return whole(scan)
@@ -89,10 +85,8 @@ package struct ObjectSplitter {
 
     private mutating func object(_ text: ArraySlice<UInt8>, _ scan: ObjectScan) -> InputObject {
         if !isRest { number += 1 }
-        var object = InputObject(text: text, line: scan.firstLine, number: number)
-        object.column = scan.column
+        var object = InputObject(text: text, line: scan.firstLine, column: scan.column, number: number, fault: fault)
         object.isRest = isRest
-        object.fault = fault
         return object
     }
 
@@ -207,9 +201,7 @@ package struct ObjectSplitter {
 
     /// An error that does not belong to an object.
     private func lone(_ fault: String) -> InputObject {
-        var object = InputObject(text: [], line: line, number: number)
-        object.fault = fault
-        return object
+        InputObject(text: [], line: line, number: number, fault: fault)
     }
 
     /// Whether a byte order mark comes next, or the beginning of an incomplete one.

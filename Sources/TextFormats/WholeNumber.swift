@@ -11,16 +11,13 @@ struct WholeNumber {
     /// From here on, a `Double` cannot represent every whole number, so a number that was converted may be wrong.
     private static let exactEnd: UInt64 = 1 << 53
 
-    init(isNegative: Bool = false, magnitude: UInt64) {
-        self.isNegative = isNegative
-        self.magnitude = magnitude
-    }
-
     /// The number with its sign; nil if that does not fit into 64 bits.
     var signed: Int64? {
         isNegative ? Int64(exactly: -Int128(magnitude)) : Int64(exactly: magnitude)
     }
+}
 
+extension WholeNumber {
     /// Parses a number, which can come from a string, because CSV converters often quote all values.
     init(_ text: Span<UInt8>) throws(Fault) {
         var index = 0

@@ -22,40 +22,31 @@ package struct WriteFields {
     ///
     /// `before`: The origin of the previous object, which is reused if it is the same, to avoid an allocation.
     package init(_ object: InputObject, before: RegionID? = nil) throws(MalformedLine) {
-        origin = before
-        do throws(MalformedLine) {
-            if let fault = object.fault { throw MalformedLine(fault) }
-            try read(object.text.span, column: object.column)
+        do throws(JSONError) {
+            if let fault = object.fault { throw JSONError(fault) }
+            try read(object.text.span, column: object.column, before)
         } catch {
-            throw InputHint.fault(object) ?? error
+            throw InputHint.fault(object) ?? MalformedLine(error)
         }
     }
 
     /// Decodes the fields; `column` is the number of bytes before the object in its line.
-    private mutating func read(_ text: Span<UInt8>, column: Int) throws(MalformedLine) {
-        let before = origin
-        origin = nil
+    private mutating func read(_ text: Span<UInt8>, column: Int, _ before: RegionID?) throws(JSONError) {
         var scanner = JSONScanner(text, column: column)
-        do throws(JSONError) {
-            scanner.skipSpace()
-            guard scanner.take(UInt8(ascii: "{")) else {
-                var reader = JSONReader(scanner)
-                _ = try reader.document()
-                throw JSONError("it is not a JSON object")
-            }
-            var seen: UInt32 = 0
-            while let text = try scanner.name(isFirst: seen == 0) {
-                guard let name = try scanner.writeName(text) else {
-                    throw WriteName.unknown(try scanner.bytes(of: text))
-                }
-                guard seen & name.bit == 0 else { throw scanner.error("duplicate name") }
-                seen |= name.bit
-                if !scanner.takeNull() { try read(name, before, &scanner) }
-            }
-            try scanner.end()
-        } catch {
-            throw MalformedLine(error)
+        scanner.skipSpace()
+        guard scanner.take(UInt8(ascii: "{")) else {
+            var reader = JSONReader(scanner)
+            _ = try reader.document()
+            throw JSONError("it is not a JSON object")
         }
+        var seen: UInt32 = 0
+        while let text = try scanner.name(isFirst: seen == 0) {
+            guard let name = try scanner.writeName(text) else { throw WriteName.unknown(try scanner.bytes(of: text)) }
+            guard seen & name.bit == 0 else { throw scanner.error("duplicate name") }
+            seen |= name.bit
+            if !scanner.takeNull() { try read(name, before, &scanner) }
+        }
+        try scanner.end()
     }
 
     private mutating func read(
@@ -164,7 +155,7 @@ package struct WriteFields {
             }
             do throws(WholeNumber.Fault) { return try WholeNumber(text.span) } catch { throw fault(name, error, what) }
         }
-        guard let next = scanner.next, (0x30...0x39).contains(next) || scanner.isNegative else {
+        guard scanner.isAtNumber else {
             if let word = scanner.takeForeignWord() {
                 throw fault(name, "\(word), which is not a number: write a number or null")
             }
@@ -177,7 +168,7 @@ package struct WriteFields {
 
     /// Decodes a whole number where any other value is ignored, because a write does not need it.
     private static func anyNumber(_ scanner: inout JSONScanner) throws(JSONError) -> WholeNumber? {
-        guard let next = scanner.next, (0x30...0x39).contains(next) || scanner.isNegative else {
+        guard scanner.isAtNumber else {
             try scanner.skipValue()
             return nil
         }
