@@ -148,22 +148,14 @@ extension Recovery {
 
     /// Reads and decodes the entries of a block again; returns nil if the block cannot be decoded.
     private func entries(of place: SalvagedRows.BlockPlace) throws(HoldfastError) -> [QueueEntry]? {
-        if let block = place.block {
-            return try? VerifiedBlock(block, store: place.header.store, queue: place.header.queue, firstPosition: nil)
-                .entries(codec)
+        let header = place.header
+        if let bytes = place.block {
+            let block = try? VerifiedBlock(bytes, store: header.store, queue: header.queue, firstPosition: nil)
+            return try? block?.entries(codec)
         }
-        let key = Key.number(place.header.firstPosition)
-        let pairs = try pages { () throws(PageError) in
-            try file.pairs(ofLeaf: place.page, of: key, valueMax: Self.valueBytesMax)
-        }
-        for pair in pairs {
-            let header = place.header
-            let block = try? VerifiedBlock(
-                pair.value,
-                store: header.store,
-                queue: header.queue,
-                firstPosition: header.firstPosition
-            )
+        let first = header.firstPosition
+        for pair in try salvagePairs(file, leaf: place.page, key: Key.number(first)) {
+            let block = try? VerifiedBlock(pair.value, store: header.store, queue: header.queue, firstPosition: first)
             if let block, block.header == header, let entries = try? block.entries(codec) { return entries }
         }
         return nil

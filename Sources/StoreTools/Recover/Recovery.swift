@@ -19,9 +19,6 @@ struct Recovery {
     /// their number.
     let unnamed: [(number: UInt32, region: RegionID)]
 
-    /// More than the largest row or block: a block with one value of maximum size, stored in a row of the table `lost`.
-    static let valueBytesMax = OutstandingWrite.valueSizeMax + 1 << 20
-
     init(_ file: PageFile, _ rows: SalvagedRows, _ knowledge: StoreRecover.Knowledge, isTrusted: Bool, now: Timestamp) {
         self.file = file
         self.rows = rows

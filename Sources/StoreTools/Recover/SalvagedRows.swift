@@ -113,10 +113,7 @@ struct SalvagedRows {
     /// Assigns the pending pairs to their queues, and selects the newest version of the controller's rows; call it
     /// after the last page.
     mutating func settle() {
-        var numbers = Set(blocks.keys)
-        numbers.formUnion(regions.values.map(\.number))
-        numbers.formUnion(lost.values.map(\.place.queue))
-        let known = numbers.sorted()
+        let known = Set(queueNumbers).sorted()
         for pair in pending where !takeNumbered(pair, known) { damaged += 1 }
         pending = []
         func age(_ page: [[UInt8]: [UInt8]]) -> (epoch: UInt64, event: UInt64, time: Int64) {

@@ -113,11 +113,7 @@ package enum StoreRecover {
         // The page with the regions' rows may be lost, but older versions of it also have the regions of the queues.
         if rows.hasUnnamedQueues {
             for page in stride(from: 2, to: try pages { () throws(PageError) in try file.pages() }, by: 1) {
-                for pair in try pages({ () throws(PageError) in
-                    try file.pairs(ofLeaf: page, valueMax: Recovery.valueBytesMax)
-                }) {
-                    rows.takeName(pair)
-                }
+                for pair in try salvagePairs(file, leaf: page) { rows.takeName(pair) }
             }
         }
         let meta = source.meta ?? (try? file.newestMeta())
@@ -183,20 +179,20 @@ private struct Source {
     var isRebuilt = false
     /// The number of pairs in the commit's tables, if known.
     var pairs: UInt64?
+}
 
+extension Source {
     init(_ file: PageFile) throws(PageError) {
         let walk: PageWalk? = if let meta = try? file.newestMeta() { try PageWalk(file, meta, .trees) } else { nil }
         if let walk, walk.isSound {
-            self.init(leaves: walk.leaves.map(\.page), isWhole: true, isTrusted: true)
-            (pairs, meta) = (walk.entries, walk.meta)
+            self.init(leaves: walk.leaves.map(\.page), meta: walk.meta, isWhole: true, isTrusted: true)
+            pairs = walk.entries
         } else if let walk = try file.rebuiltWalk() {
-            self.init(leaves: walk.leaves.map(\.page), isWhole: true, isTrusted: true, isRebuilt: true)
-            meta = walk.meta
+            self.init(leaves: walk.leaves.map(\.page), meta: walk.meta, isWhole: true, isTrusted: true, isRebuilt: true)
         } else if let walk, walk.isFreeListWhole, !walk.findings.contains(where: { $0.code == "torn" }) {
             // All pages that are not free belong to this commit, even if the tree does not refer to them any more.
             let used = (2..<walk.free.end).filter { !walk.free.contains($0) && !walk.listed.contains($0) }
-            self.init(leaves: used, isTrusted: true)
-            pairs = walk.entries
+            self.init(leaves: used, isTrusted: true, pairs: walk.entries)
         } else {
             try self.init(all: file)
         }
@@ -204,10 +200,13 @@ private struct Source {
 
     /// Uses every page of the file, of any commit.
     init(all file: PageFile) throws(PageError) { self.init(leaves: Array(2..<max(2, try file.pages()))) }
+}
 
-    private init(leaves: [UInt64], isWhole: Bool = false, isTrusted: Bool = false, isRebuilt: Bool = false) {
-        (self.leaves, self.isWhole, self.isTrusted, self.isRebuilt) = (leaves, isWhole, isTrusted, isRebuilt)
-    }
+/// Reads the readable pairs of a leaf page, or only those with `key`.
+func salvagePairs(_ file: PageFile, leaf: UInt64, key: [UInt8]? = nil) throws(HoldfastError) -> [SalvagedPair] {
+    // No row or block is larger: the largest is a row of the table `lost` that holds a value of maximum size.
+    let valueMax = OutstandingWrite.valueSizeMax + 1 << 20
+    return try pages { () throws(PageError) in try file.pairs(ofLeaf: leaf, of: key, valueMax: valueMax) }
 }
 
 /// The data found in leaf pages.
@@ -221,9 +220,7 @@ private struct Salvage {
     init(_ file: PageFile, _ numbers: [UInt64], _ progress: (Int64, Int64) -> Void) throws(HoldfastError) {
         let total = Int64(clamping: numbers.count)
         for (index, leaf) in numbers.enumerated() {
-            let pairs = try pages { () throws(PageError) in
-                try file.pairs(ofLeaf: leaf, valueMax: Recovery.valueBytesMax)
-            }
+            let pairs = try salvagePairs(file, leaf: leaf)
             if !pairs.isEmpty { leaves += 1 }
             self.pairs += UInt64(pairs.count)
             rows.take(pairs, page: leaf)
