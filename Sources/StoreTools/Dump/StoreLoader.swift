@@ -130,7 +130,7 @@ package final class StoreLoader {
         let loading = FrameContent.Entry(write: entry.write, enqueuedAt: entry.enqueuedAt)
         let size = entry.write.rawBytes + 16
         let isFull = queue.group.count == FrameContent.entriesMax || queue.groupBytes + size > FrameContent.bytesTarget
-        if isFull, !queue.group.isEmpty { try flush(&queue) }
+        if isFull { try flush(&queue) }
         if queue.first == nil {
             queue.first = entry.position
             queue.oldest = entry.enqueuedAt
@@ -269,8 +269,8 @@ package final class StoreLoader {
     /// Counts the entries that left the queue during the dump as acknowledged; the check afterwards verifies the
     /// positions.
     private static func acknowledge(_ row: inout RegionRow, leaving queue: LoadingQueue) {
-        let left = row.entries >= queue.entries ? row.entries - queue.entries : 0
-        guard left > 0 else { return }
+        guard row.entries > queue.entries else { return }
+        let left = row.entries - queue.entries
         row.counters.acknowledged &+= left
         row.acknowledgedSinceEmpty = queue.entries == 0 ? 0 : row.acknowledgedSinceEmpty &+ left
         row.attempts = 0
