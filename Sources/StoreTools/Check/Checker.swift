@@ -331,4 +331,15 @@ extension StoreView {
             return true
         }
     }
+
+    /// Calls `body` with each pair of a table, and throws at the first damaged one.
+    func readAll(
+        _ table: Table,
+        _ body: (_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) -> Void
+    ) throws(HoldfastError) {
+        try scan(table) { (key, value) throws(HoldfastError) in
+            try format("A row of '\(table.name)'") { () throws(FormatError) in try body(key, value) }
+            return true
+        }
+    }
 }

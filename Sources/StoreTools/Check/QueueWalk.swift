@@ -54,6 +54,11 @@ struct QueueWalk {
         findings.append(Finding(code: code, message: message, positions: positions))
     }
 
+    private mutating func noteMissing(_ first: UInt64, _ last: UInt64) {
+        isDamaged = true
+        note("missing", "Positions \(first) to \(last) are missing.", first, last)
+    }
+
     /// Checks the next block.
     mutating func take(_ stored: borrowing StoredBlock, decodes: Bool, codec: FrameCodec) {
         storedBytes += stored.storedBytes
@@ -106,19 +111,14 @@ struct QueueWalk {
                 if chain == .zero { chain = nil }
                 if !areNoted(next, position - 1) {
                     chain = nil
-                    isDamaged = true
-                    note("missing", "Positions \(next) to \(position - 1) are missing.", next, position - 1)
+                    noteMissing(next, position - 1)
                 }
             } else if position < next {
                 isDamaged = true
                 note("order", "The block at \(position) overlaps the one before it.", position, next - 1)
             }
-        } else if position > row.headPosition {
-            if !areNoted(row.headPosition, position - 1) {
-                isDamaged = true
-                let message = "Positions \(row.headPosition) to \(position - 1) are missing."
-                note("missing", message, row.headPosition, position - 1)
-            }
+        } else if position > row.headPosition, !areNoted(row.headPosition, position - 1) {
+            noteMissing(row.headPosition, position - 1)
         }
         if let chain, chain != header.chainBefore {
             note("chain", "The digest chain breaks before position \(position).", position, header.lastPosition)
@@ -187,8 +187,7 @@ struct QueueWalk {
         let end = next ?? row.headPosition
         if damaged != nil, closeDamaged(from: end, before: row.nextPosition) || !isFull { return }
         if end < row.nextPosition, !areNoted(end, row.nextPosition - 1), isFull || blocks > 0 || row.entries > 0 {
-            isDamaged = true
-            note("missing", "Positions \(end) to \(row.nextPosition - 1) are missing.", end, row.nextPosition - 1)
+            noteMissing(end, row.nextPosition - 1)
         }
         if blocks == 0, row.entries > 0, !isDamaged {
             note("counters", "The region's row counts \(row.entries) entries, but the queue is empty.")

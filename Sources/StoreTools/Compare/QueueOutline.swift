@@ -135,7 +135,7 @@ struct QueueOutline {
     }
 
     fileprivate mutating func close() {
-        // No entry may follow the last one: the queue is empty, or its end is lost.
+        // If the queue is empty or its last entries are lost, only the region's row has the digest at its end.
         if place != next { begin(at: next, chain: end) }
         queued = IdentitySet(runs.lazy.map(\.range))
         seenSet = IdentitySet(seen)
@@ -163,15 +163,12 @@ extension StoreReader {
                 return true
             }
             let table = Table.seen(row.number)
-            try view.scan(table) { (key, value) throws(HoldfastError) in
-                try format("A row of '\(table.name)'") { () throws(FormatError) in
-                    if let range = try SeenRow.range(key, value, in: table) {
-                        outline.seen.append(range)
-                    } else if let (origin, floor) = try SeenRow.floor(key, value, in: table) {
-                        outline.floors[origin] = floor
-                    }
+            try view.readAll(table) { (key, value) throws(FormatError) in
+                if let range = try SeenRow.range(key, value, in: table) {
+                    outline.seen.append(range)
+                } else if let (origin, floor) = try SeenRow.floor(key, value, in: table) {
+                    outline.floors[origin] = floor
                 }
-                return true
             }
             outline.close()
             return outline

@@ -176,16 +176,9 @@ extension StoreDiff {
             guard let other = there.digest.regions.first(where: { $0.region == region.region }),
                 other.digest != region.digest
             else { continue }
-            let names = differences(region.row, other.row)
-            states.append(
-                State(
-                    region: region.region,
-                    names: names.isEmpty
-                        ? [
-                            "received identities or lost entries"
-                        ] : names
-                )
-            )
+            var names = differences(region.row, other.row)
+            if names.isEmpty { names = ["received identities or lost entries"] }
+            states.append(State(region: region.region, names: names))
         }
         var names: [String] = []
         if here.controller != there.controller { names.append("controller") }

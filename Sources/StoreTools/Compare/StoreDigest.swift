@@ -100,20 +100,14 @@ extension StoreView {
         of table: Table,
         _ body: (_ key: [UInt8], _ fields: [UInt8]) -> Void
     ) throws(HoldfastError) {
-        try scan(table) { (key, value) throws(HoldfastError) in
-            let row = try format("A row of '\(table.name)'") { () throws(FormatError) in
-                try Row.open(value, key: key, in: table)
-            }
-            body(key, row)
-            return true
-        }
+        try readAll(table) { (key, value) throws(FormatError) in body(key, try Row.open(value, key: key, in: table)) }
     }
 
     /// The rows of the table `lost` as items of the digest, by queue, in the order of their positions.
     fileprivate func ledgerItems() throws(HoldfastError) -> [LedgerOwner: [(key: [UInt8], fields: [UInt8])]] {
         var items: [LedgerOwner: [(key: [UInt8], fields: [UInt8])]] = [:]
-        try scan(.lost) { (key, value) throws(HoldfastError) in
-            let (place, row) = try format("A row of 'lost'") { () throws(FormatError) in try LostRow.read(key, value) }
+        try readAll(.lost) { (key, value) throws(FormatError) in
+            let (place, row) = try LostRow.read(key, value)
             var fields: [UInt8] = [row.reason.rawValue]
             fields.append(bigEndian: place.first)
             fields.append(bigEndian: place.last)
@@ -122,7 +116,6 @@ extension StoreView {
             fields.append(bigEndian: row.rawBytes)
             items[LedgerOwner(region: place.region, queue: place.queue), default: []]
                 .append((Key.region(place.region), fields))
-            return true
         }
         return items
     }

@@ -51,12 +51,9 @@ extension StoreReader {
         try look { (view) throws(HoldfastError) in
             var header = DumpHeader(store: view.superblock.store, created: view.superblock.created)
             for table in view.tables where withRows && table.hasRows {
-                try view.scan(table) { (key, value) throws(HoldfastError) in
-                    _ = try format("A row of '\(table.name)'") { () throws(FormatError) in
-                        try Row.open(value, key: key, in: table)
-                    }
+                try view.readAll(table) { (key, value) throws(FormatError) in
+                    _ = try Row.open(value, key: key, in: table)
                     header.rows.append((table, key, value.array))
-                    return true
                 }
             }
             if withRows { try view.verifyHistory() }

@@ -36,12 +36,10 @@ extension StoreReader {
             var bytes = 0
             try view.scan(.lost, from: start) { (key, value) throws(HoldfastError) in
                 guard key.starts(with: prefix) else { return false }
-                do throws(FormatError) {
-                    let (place, row) = try LostRow.read(key, value)
-                    items.append(LedgerItem(key: key, row: .success((place, row))))
-                } catch {
-                    items.append(LedgerItem(key: key, row: .failure(error)))
+                let row = Result { () throws(FormatError) -> (place: LostKey, row: LostRow) in
+                    try LostRow.read(key, value)
                 }
+                items.append(LedgerItem(key: key, row: row))
                 bytes += value.count
                 return bytes < view.lookBytes
             }
