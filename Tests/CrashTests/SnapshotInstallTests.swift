@@ -47,6 +47,15 @@ import Testing
             try JSONEncoder().encode(manifest).write(to: URL(fileURLWithPath: Self.snapshot(directory) + ".json"))
         }
 
+        /// A new directory with the replica and the snapshot of another one.
+        static func copy(of directory: String) throws -> TemporaryDirectory {
+            let copy = try TemporaryDirectory()
+            for path in [replica, snapshot, { snapshot($0) + ".json" }] {
+                try FileManager.default.copyItem(atPath: path(directory), toPath: path(copy.path))
+            }
+            return copy
+        }
+
         private static func open(_ path: String) async throws -> FailoverStateMachine {
             try await FailoverStateMachine.open(at: path, cluster: Array("log worker".utf8), options: .small)
         }
@@ -82,10 +91,7 @@ import Testing
         var number = 0
         while isKilled {
             number += 1
-            let directory = try TemporaryDirectory()
-            for path in [Site.replica, Site.snapshot, { Site.snapshot($0) + ".json" }] {
-                try FileManager.default.copyItem(atPath: path(made.path), toPath: path(directory.path))
-            }
+            let directory = try Site.copy(of: made.path)
             let outcome = try Tool.run(
                 Site.arguments(directory.path),
                 program: Tool.path("LogWorker"),
@@ -104,6 +110,31 @@ import Testing
         )
         #expect(found[false] ?? 0 > 10)
         #expect(found[true] ?? 0 > 2)
+    }
+
+    @Test("an installation of a snapshot in which any file call fails leaves the complete old or new state")
+    func failures() async throws {
+        let (made, tools) = (try TemporaryDirectory(), try TemporaryDirectory())
+        let site = try await Site(in: made.path)
+        let (library, count) = (try Tool.library("killer", in: tools.path), tools.appending("count"))
+        var failed: [Bool: Int] = [:]
+        for number in 1... {
+            let directory = try Site.copy(of: made.path)
+            let outcome = try Tool.run(
+                Site.arguments(directory.path),
+                program: Tool.path("LogWorker"),
+                environment: ["LD_PRELOAD": library, "KILL_AT": "\(number)", "KILL_FAILS": "1", "COUNT": count]
+            )
+            let place: Comment = "call \(number): \(outcome.output)\(outcome.talk)"
+            try #require(!outcome.isSignalled, place)
+            let isNew = try await site.judge(directory.path, place)
+            if outcome.status == 0 { #expect(isNew, place) } else { failed[isNew, default: 0] += 1 }
+            let calls = try String(contentsOfFile: count, encoding: .utf8).trimmingCharacters(in: .newlines)
+            if try #require(Int(calls)) < number { break }
+        }
+        #expect(failed[false] ?? 0 > 5)
+        // The last sync can fail after the replica's directory names the new store.
+        #expect(failed[true] ?? 0 > 0)
     }
 
     @Test(

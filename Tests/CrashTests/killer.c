@@ -2,7 +2,8 @@
 //
 // The call is not done, unless KILL_TORN is set: then a write of more than one page is done up to a page in its middle.
 // A kernel may do the same if it notices the signal between two pages. COUNT names a file that gets the number of calls
-// if the process ends by itself. Without these variables nothing happens.
+// if the process ends by itself. With KILL_FAILS the call fails with EIO, and the process goes on. Without these
+// variables nothing happens.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -17,12 +18,13 @@
 
 static atomic_long calls;
 static long wanted;
-static int torn;
+static int torn, fails;
 
 __attribute__((constructor)) static void begin(void) {
     const char *at = getenv("KILL_AT");
     if (at) wanted = atol(at);
     torn = getenv("KILL_TORN") != NULL;
+    fails = getenv("KILL_FAILS") != NULL;
 }
 
 __attribute__((destructor)) static void end(void) {
@@ -36,8 +38,11 @@ __attribute__((destructor)) static void end(void) {
 // Whether this is the call at which the process ends.
 static int is_last(void) { return atomic_fetch_add(&calls, 1) + 1 == wanted; }
 
-static void die(void) {
-    for (;;) kill(getpid(), SIGKILL);
+// Ends the process, or returns the result of a failed call.
+static int die(void) {
+    while (!fails) kill(getpid(), SIGKILL);
+    errno = EIO;
+    return -1;
 }
 
 #define REAL(name, type) \
@@ -52,7 +57,7 @@ static size_t half(size_t count) { return count / 4096 / 2 * 4096; }
         REAL(#name, ssize_t(*)(int, const void *, size_t, offset_type)); \
         if (is_last()) { \
             if (torn && half(count)) real(descriptor, bytes, half(count), offset); \
-            die(); \
+            return die(); \
         } \
         return real(descriptor, bytes, count, offset); \
     }
@@ -64,7 +69,7 @@ PWRITE(pwrite64, off64_t)
         REAL(#name, ssize_t(*)(int, const struct iovec *, int, offset_type)); \
         if (is_last()) { \
             if (torn && count > 1) real(descriptor, parts, count / 2, offset); \
-            die(); \
+            return die(); \
         } \
         return real(descriptor, parts, count, offset); \
     }
@@ -75,7 +80,7 @@ ssize_t writev(int descriptor, const struct iovec *parts, int count) {
     REAL("writev", ssize_t(*)(int, const struct iovec *, int));
     if (is_last()) {
         if (torn && count > 1) real(descriptor, parts, count / 2);
-        die();
+        return die();
     }
     return real(descriptor, parts, count);
 }
@@ -83,7 +88,7 @@ ssize_t writev(int descriptor, const struct iovec *parts, int count) {
 #define CALL(name, parameters, types, arguments) \
     int name parameters { \
         REAL(#name, int(*) types); \
-        if (is_last()) die(); \
+        if (is_last()) return die(); \
         return real arguments; \
     }
 CALL(fdatasync, (int descriptor), (int), (descriptor))

@@ -111,6 +111,12 @@ case ("apply", 5):
         fatalError("LogWorker apply DIR LOG-SEED COMMANDS BATCH-SEED")
     }
     try await apply(arguments[1], seed, count, batches)
-case ("install", 3): try await install(arguments[1], arguments[2])
+case ("install", 3):
+    do {
+        try await install(arguments[1], arguments[2])
+    } catch {
+        print(error)
+        exit(1)
+    }
 default: fatalError("LogWorker apply DIR LOG-SEED COMMANDS BATCH-SEED, or LogWorker install DIR SNAPSHOT")
 }

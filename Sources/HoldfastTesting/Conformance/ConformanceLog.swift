@@ -129,7 +129,7 @@ package struct ConformanceLog {
                 let sequence = nextSequence[session, default: 1]
                 nextSequence[session] = sequence + 2
                 for sequence in [sequence + 1, sequence] {
-                    add(commands.any(&random), session, sequence, respondedBelow: max(1, sequence &- 8))
+                    add(commands.any(&random), session, sequence, respondedBelow: max(sequence, 9) - 8)
                 }
             default: add(commands.any(&random), session)
             }

@@ -21,8 +21,7 @@ public struct DirectoryTransport: SnapshotTransport {
         if !FileSystem.exists(self.path) {
             try system { () throws(SystemError) in try FileSystem.makeDirectory(self.path) }
         }
-        let index = String(manifest.index)
-        let name = manifest.member + "-" + String(repeating: "0", count: 20 - index.count) + index + Self.suffix
+        let name = Self.name(manifest.member, manifest.index)
         let place = self.path + "/" + name
         let scratch = place + ".new"
         if FileSystem.exists(scratch) { try system { () throws(SystemError) in try FileSystem.remove(scratch) } }
@@ -55,10 +54,17 @@ public struct DirectoryTransport: SnapshotTransport {
         }
     }
 
+    private static func name(_ member: String, _ index: UInt64) -> String {
+        let digits = String(index)
+        return member + "-" + String(repeating: "0", count: 20 - digits.count) + digits + suffix
+    }
+
     private func removeOlder(of member: String) {
         guard let names = try? FileSystem.names(in: path) else { return }
-        let own = names.filter { $0.hasPrefix(member + "-") && $0.hasSuffix(Self.suffix) }.sorted()
+        // Only the length tells the files of the member "eu" from those of "eu-west".
+        let length = Self.name(member, 0).utf8.count
+        let own = names.filter { $0.hasPrefix(member + "-") && $0.hasSuffix(Self.suffix) && $0.utf8.count == length }
         // If a file cannot be removed, the next offer tries again.
-        for name in own.dropLast(Self.kept) { try? FileSystem.remove(path + "/" + name) }
+        for name in own.sorted().dropLast(Self.kept) { try? FileSystem.remove(path + "/" + name) }
     }
 }

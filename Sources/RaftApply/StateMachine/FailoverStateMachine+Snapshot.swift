@@ -89,8 +89,8 @@ extension FailoverStateMachine {
             try Self.verify(place, manifest)
             try await replace(with: name)
         } catch {
-            // The replica does not use this store yet. If it cannot be removed, the next snapshot or start removes it.
-            try? FileSystem.removeTree(place)
+            // If the new store cannot be removed, the next snapshot or start removes it.
+            if isStoreCurrent { try? FileSystem.removeTree(place) }
             throw error
         }
         return true

@@ -296,15 +296,20 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             try directory.point(to: name)
         } catch {
             await next.store.close()
-            throw error
+            // If only the last sync has failed, the next opening can find either store. So the old one must not change.
+            throw isStoreCurrent ? error : stop(error)
         }
-        let before = opened.withLock { opened in
-            defer { opened = next }
-            return opened.store
+        let before = opened.withLock { $0.failure == nil ? exchange(&$0, with: next) : $0 }
+        if let failure = before.failure {
+            await next.store.close()
+            throw failure
         }
-        await before.close()
+        await before.store.close()
         directory.removeOthers(than: name)
     }
+
+    /// Whether the directory is known to name the open store as its current one.
+    var isStoreCurrent: Bool { (try? directory.current()) == storeName }
 }
 
 /// Entries that are applied in one transaction.
