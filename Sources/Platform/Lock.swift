@@ -13,7 +13,7 @@ private import Glibc
     private let mutex: UnsafeMutablePointer<pthread_mutex_t>
     @usableFromInline let value: UnsafeMutablePointer<Value>
 
-    package init(_ value: Value) {
+    @usableFromInline package init(_ value: Value) {
         unsafe mutex = .allocate(capacity: 1)
         unsafe mutex.initialize(to: pthread_mutex_t())
         var attributes = pthread_mutexattr_t()

@@ -1,7 +1,7 @@
 private import Dispatch
 
 /// Computes values on several threads at the same time.
-package enum Parallel {
+@usableFromInline package enum Parallel {
     /// The threads that may still help: half of the processors, for all calls of the process together.
     ///
     /// So the service keeps the others, and calls that run at the same time do not hinder each other.
@@ -10,16 +10,24 @@ package enum Parallel {
     /// The values of `body` for each index below `count`, in order.
     ///
     /// The calling thread takes part, so it never waits for a free thread.
-    package static func map<Value: Sendable>(_ count: Int, _ body: @Sendable (Int) -> Value) -> [Value] {
+    @inlinable package static func map<Value: Sendable>(_ count: Int, _ body: @Sendable (Int) -> Value) -> [Value] {
+        let values = Lock([Value?](repeating: nil, count: count))
+        run(count) { index in
+            let value = body(index)
+            values.withLock { $0[index] = value }
+        }
+        return values.withLock { $0.compactMap { $0 } }
+    }
+
+    @usableFromInline static func run(_ count: Int, _ body: @Sendable (Int) -> Void) {
         let helpers = free.withLock { free in
             let taken = max(0, min(free, count - 1))
             free -= taken
             return taken
         }
-        guard helpers > 0 else { return (0..<count).map(body) }
+        guard helpers > 0 else { return (0..<count).forEach(body) }
         defer { free.withLock { $0 += helpers } }
         let next = Lock(0)
-        let values = Lock([Value?](repeating: nil, count: count))
         DispatchQueue.concurrentPerform(iterations: helpers + 1) { _ in
             while true {
                 let index = next.withLock { next in
@@ -27,10 +35,8 @@ package enum Parallel {
                     return next - 1
                 }
                 guard index < count else { return }
-                let value = body(index)
-                values.withLock { $0[index] = value }
+                body(index)
             }
         }
-        return values.withLock { $0.compactMap(\.self) }
     }
 }

@@ -28,18 +28,18 @@ public struct RegionID: Sendable, Hashable {
     /// Creates a region name from bytes, such as a key on disk.
     ///
     /// - Parameter utf8: 1 to ``lengthMax`` bytes out of `A-Z a-z 0-9 . _ -`; for anything else the result is nil.
-    public init?(utf8: some Collection<UInt8>) {
+    @inlinable public init?(utf8: some Collection<UInt8>) {
         guard Self.isName(utf8) else { return nil }
         self.rawValue = String(decoding: utf8, as: UTF8.self)
     }
 
     private static let syntax = "A name has 1 to \(lengthMax) characters out of A-Z a-z 0-9 . _ - only."
 
-    private static func isName(_ bytes: some Collection<UInt8>) -> Bool {
+    @inlinable static func isName(_ bytes: some Collection<UInt8>) -> Bool {
         (1...lengthMax).contains(bytes.count) && bytes.allSatisfy(isNameByte)
     }
 
-    private static func isNameByte(_ byte: UInt8) -> Bool {
+    @inlinable static func isNameByte(_ byte: UInt8) -> Bool {
         switch byte {
         case UInt8(ascii: "A")...UInt8(ascii: "Z"), UInt8(ascii: "a")...UInt8(ascii: "z"): true
         case UInt8(ascii: "0")...UInt8(ascii: "9"): true

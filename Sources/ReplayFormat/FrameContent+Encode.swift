@@ -71,10 +71,9 @@ extension FrameContent {
             $0.append(write.kind == .delete ? 1 : 0)
             $0.append(write.timestamp == nil ? 0 : 1)
             if let timestamp = write.timestamp { $0.append(column: UInt64(bitPattern: timestamp.milliseconds)) }
-            for bytes in [write.clock, write.key, write.value] {
-                $0.append(column: UInt64(bytes.count))
-                $0.append(copying: bytes.span)
-            }
+            $0.append(column: write.clock.span)
+            $0.append(column: write.key.span)
+            $0.append(column: write.value.span)
         }
     }
 }
@@ -107,6 +106,13 @@ extension OutputSpan<UInt8> {
     fileprivate mutating func append(column number: UInt64) {
         append(0)
         append(varint: number)
+    }
+
+    /// Adds a column with a single byte string.
+    @_lifetime(self: copy self)
+    fileprivate mutating func append(column bytes: Span<UInt8>) {
+        append(column: UInt64(bytes.count))
+        append(copying: bytes)
     }
 
     /// Adds a column of flags, empty if none is set: mode 0 if none is set, 1 if all are set, 2 with a bit for each, low

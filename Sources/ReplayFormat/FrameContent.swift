@@ -116,9 +116,9 @@ package enum FrameContent {
         _ field: StaticString
     ) throws(FormatError) -> StringPlaces {
         let sizes = try readNumbers(count, &reader, field)
-        var size: UInt64 = 0
         // Limit each size, so that the sum cannot overflow. A size that is too large still makes the sum too large.
-        for index in 0..<count { size += min(sizes[index], UInt64(bytesMax) + 1) }
+        let limited = { (index: Int) in min(sizes[index], UInt64(bytesMax) + 1) }
+        let size = sizes.rise(by: 0, count) ? UInt64(count) * limited(0) : (0..<count).reduce(0) { $0 + limited($1) }
         guard size <= UInt64(reader.remaining) else { throw FormatError("\(field) end too early") }
         var places = StringPlaces(count, sizes)
         places.start = reader.offset

@@ -112,7 +112,7 @@ import Testing
             catalog.add([RowChange(.put, .regions, key: [key], value: [1])], to: (Tail(), nil))
         }
         func keys(above commit: UInt64) -> [UInt8]? {
-            catalog.tail(above: commit).map { $0.tables[.regions]?.rows.map { $0.key[0] } ?? [] }
+            catalog.tail(above: commit).map { $0[.regions]?.rows.map { $0.key[0] } ?? [] }
         }
         add(1)
         #expect(keys(above: 7) == [1])

@@ -105,9 +105,9 @@ import Testing
         let copy = tail
         for number in 0..<1000 as Range<UInt64> { tail.put([2], key: Key.number(number), in: Self.table) }
         tail.clear(.history)
-        let rows = copy.tables[Self.table]?.rows
+        let rows = copy[Self.table]?.rows
         #expect((0..<500).allSatisfy { rows?[Key.number($0)]?.value == [1] } && rows?[Key.number(500)] == nil)
-        #expect(copy.tables[.history] == nil)
+        #expect(copy[.history] == nil)
     }
 
     @Test(
@@ -124,7 +124,7 @@ import Testing
         let some = Array(keys[start..<Int.random(in: (start + 1)...keys.count, using: &random)])
         tail.deleteAppended(some, in: Self.table)
         for key in some { other.delete(key, in: Self.table) }
-        let (left, expected) = (tail.tables[Self.table]?.added, other.tables[Self.table]?.added)
+        let (left, expected) = (tail[Self.table]?.added, other[Self.table]?.added)
         #expect(left?.map(\.key) == expected?.map(\.key), "seed \(seed)")
         #expect(left?.map(\.key) == keys.filter { !some.contains($0) }, "seed \(seed)")
         #expect(tail.size == other.size, "seed \(seed)")

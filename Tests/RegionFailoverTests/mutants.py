@@ -198,7 +198,7 @@ MUTANTS = [
     # Plain values
     ("name: an empty one", REGION, "return <<length > 0>>", "true"),
     ("name: a long one", REGION, "guard <<length <= lengthMax>>,", "true"),
-    ("name: any bytes", REGION, ", <<isNameByte(byte)>> else", "true"),
+    ("name: any bytes", REGION, "bytes.allSatisfy(<<isNameByte>>)", "{ _ in true }"),
     ("name: any text from outside", REGION, "guard <<Self.isName(name.utf8)>> else", "true"),
     ("name: any bytes from outside", REGION, "guard <<Self.isName(utf8)>> else", "true"),
     ("name: any literal", REGION, "precondition(<<Self.isName(value.utf8)>>,", "true"),

@@ -301,7 +301,7 @@ package struct LoadedBlocks: Sendable {
 extension StoreView {
     /// The position from which on the queue's blocks are not in the data file yet.
     func firstInTail(_ queue: UInt32) -> UInt64 {
-        let first = tail.tables[.queue(queue)]?.added.first
+        let first = tail[.queue(queue)]?.added.first
         return first.flatMap { try? Key.number(from: $0.key.span) } ?? .max
     }
 }

@@ -15,13 +15,13 @@ struct RowSource {
     }
 
     /// The tables that exist.
-    var tables: [Table] { tail.isEmpty ? stored.tables : Array(Set(stored.tables).union(tail.tables.keys)) }
+    var tables: [Table] { tail.isEmpty ? stored.tables : Array(Set(stored.tables).union(tail.tables.map(\.table))) }
 
-    func has(_ table: Table) -> Bool { tail.tables[table] != nil || stored.has(table) }
+    func has(_ table: Table) -> Bool { tail[table] != nil || stored.has(table) }
 
     /// A copy of the value of `key`; nil if the key or the table does not exist.
     func value(of key: [UInt8], in table: Table) throws(HoldfastError) -> [UInt8]? {
-        if let pair = tail.tables[table]?.pair(key) { return pair.value }
+        if let pair = tail[table]?.pair(key) { return pair.value }
         return try stored.value(of: key, in: table)
     }
 
@@ -30,13 +30,13 @@ struct RowSource {
     /// - Throws: `damaged`.
     func verifyAbsence(of key: [UInt8], in table: Table) throws(HoldfastError) {
         // If the key was changed or deleted since the last checkpoint, the data file does not matter.
-        guard tail.tables[table]?.pair(key) == nil else { return }
+        guard tail[table]?.pair(key) == nil else { return }
         try stored.verifyAbsence(of: key, in: table)
     }
 
     /// The pair of `key`, or else the last pair before it; nil if there is none.
     func pair(upTo key: [UInt8], in table: Table) throws(HoldfastError) -> (key: [UInt8], value: [UInt8])? {
-        let changes = tail.tables[table]
+        let changes = tail[table]
         if let pair = changes?.added.last(upTo: key), let value = pair.value { return (pair.key, value) }
         var found: (key: [UInt8], value: [UInt8])?
         if changes?.isCleared != true {
@@ -61,7 +61,7 @@ struct RowSource {
         readsValues: Bool = true,
         _ body: (_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> Bool
     ) throws(HoldfastError) {
-        guard let changes = tail.tables[table] else {
+        guard let changes = tail[table] else {
             return try stored.scan(table, from: start, readsValues: readsValues, body)
         }
         var merge = Merge(changes.rows, from: start)
@@ -81,7 +81,7 @@ struct RowSource {
 
     /// The number of pairs in a table, based on the number that the data file states.
     func count(_ table: Table) throws(HoldfastError) -> Int {
-        guard let changes = tail.tables[table] else { return try stored.count(table) }
+        guard let changes = tail[table] else { return try stored.count(table) }
         var count = changes.isCleared ? 0 : try stored.count(table)
         count -= changes.front.count
         for _ in changes.added { count += 1 }

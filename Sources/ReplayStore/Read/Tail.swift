@@ -20,6 +20,8 @@ struct Tail: Sendable {
         /// Whether `rows` has a pair that the data file has as well.
         fileprivate var hasReplaced = false
 
+        fileprivate var size: Int { rows.size + added.size + 64 * front.count }
+
         /// The current pair of a key; nil if the pair in the data file, if any, is the current one.
         func pair(_ key: [UInt8]) -> SortedRows.Pair? {
             if let pair = rows[key] ?? added[key] { return pair }
@@ -43,7 +45,8 @@ struct Tail: Sendable {
         }
     }
 
-    private(set) var tables: [Table: Changes] = [:]
+    /// The changed tables; a search among so few takes less time than a dictionary's hash.
+    private(set) var tables: [(table: Table, changes: Changes)] = []
     /// The number of the last transaction in these changes; nil if there is none.
     var transaction: UInt64?
     /// Whether the journal had an unfinished record after these changes, when they were read from it.
@@ -53,6 +56,18 @@ struct Tail: Sendable {
 
     /// Whether nothing has changed.
     var isEmpty: Bool { tables.isEmpty }
+
+    /// The changes of a table; nil if there are none.
+    subscript(table: Table) -> Changes? { index(of: table).map { tables[$0].changes } }
+
+    private func index(of table: Table) -> Int? { tables.indices.first { tables[$0].table == table } }
+
+    /// The index of a table, which is added if it has no changes yet.
+    private mutating func add(_ table: Table) -> Int {
+        if let index = index(of: table) { return index }
+        tables.append((table, Changes()))
+        return tables.count - 1
+    }
 
     /// Applies a change.
     mutating func apply(_ change: RowChange) {
@@ -69,54 +84,53 @@ struct Tail: Sendable {
     }
 
     /// The approximate size of the changes in memory, in bytes.
-    var size: Int { tables.values.reduce(0) { $0 + $1.rows.size + $1.added.size + 64 * $1.front.count } }
+    var size: Int { tables.indices.reduce(0) { $0 + tables[$1].changes.size } }
 
     /// Puts a pair.
     ///
     /// `isNew`: Whether the data file has no pair with this key.
     mutating func put(_ value: [UInt8], key: [UInt8], in table: Table, isNew: Bool = false) {
-        tables[table, default: Changes()].set(SortedRows.Pair(key: key, value: value, isNew: isNew))
+        tables[add(table)].changes.set(SortedRows.Pair(key: key, value: value, isNew: isNew))
     }
 
     /// Replaces the value of a pair that was put before; false if there is none.
     mutating func replace(_ value: [UInt8], key: [UInt8], in table: Table) -> Bool {
-        // An access by the key would move the table's changes out of the dictionary and back.
-        guard let index = tables.index(forKey: table) else { return false }
-        return tables.values[index].rows.replace(value, of: key)
+        guard let index = index(of: table) else { return false }
+        return tables[index].changes.rows.replace(value, of: key)
     }
 
     /// Appends a pair after all others.
     mutating func append(_ value: [UInt8], key: [UInt8], to table: Table) {
-        tables[table, default: Changes()].added.set(SortedRows.Pair(key: key, value: value, isNew: true))
+        tables[add(table)].changes.added.set(SortedRows.Pair(key: key, value: value, isNew: true))
     }
 
     /// Deletes neighbouring pairs that were appended; a change for each of them has the same effect.
     mutating func deleteAppended(_ keys: [[UInt8]], in table: Table) {
-        tables[table]?.added.remove(keys)
+        tables[add(table)].changes.added.remove(keys)
     }
 
     /// Deletes a pair, if it exists.
-    mutating func delete(_ key: [UInt8], in table: Table) { tables[table, default: Changes()].delete(key) }
+    mutating func delete(_ key: [UInt8], in table: Table) { tables[add(table)].changes.delete(key) }
 
     /// Deletes the first pair of a table.
     ///
     /// A later scan from the beginning skips all pairs that were deleted in this way at once.
     mutating func deleteFirst(_ key: [UInt8], in table: Table) {
         guard deletesByPlace(key, in: table) else { return delete(key, in: table) }
-        tables[table, default: Changes()].front.append(key)
+        tables[add(table)].changes.front.append(key)
     }
 
     /// Whether ``deleteFirst(_:in:)`` deletes the first pair of the data file, and not a later change with its key.
     func deletesByPlace(_ key: [UInt8], in table: Table) -> Bool {
-        guard let changes = tables[table] else { return true }
+        guard let changes = self[table] else { return true }
         return !changes.isCleared && !changes.hasReplaced && changes.rows[key] == nil && changes.added[key] == nil
     }
 
     /// Creates a table without pairs.
-    mutating func make(_ table: Table) { tables[table] = tables[table] ?? Changes() }
+    mutating func make(_ table: Table) { _ = add(table) }
 
     /// Deletes every pair of a table, but not the table itself.
-    mutating func clear(_ table: Table) { tables[table] = Changes(isCleared: true) }
+    mutating func clear(_ table: Table) { tables[add(table)].changes = Changes(isCleared: true) }
 }
 
 /// Pairs in the order of their keys, each with a value or marked as deleted.

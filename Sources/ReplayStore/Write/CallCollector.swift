@@ -223,7 +223,10 @@ extension CallCollector {
         var appends = Appends()
 
         /// Whether the transaction may use the space that is kept for acknowledgements.
-        var onlyRemoves: Bool { appends.isEmpty && controls.allSatisfy(\.puts.isEmpty) }
+        var onlyRemoves: Bool {
+            // Swift would evaluate the key path `\.puts.isEmpty` at run time, with a thousand instructions.
+            appends.isEmpty && controls.allSatisfy { $0.puts.isEmpty }
+        }
     }
 
     /// The work that waits for the next transaction, and the state of the threads that can run it.

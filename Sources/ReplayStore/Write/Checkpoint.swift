@@ -58,7 +58,9 @@ struct Checkpoint: ~Copyable {
     /// Writes the rows that have changed.
     private mutating func write(_ tail: Tail) throws(HoldfastError) {
         do throws(LMDBError) {
-            for (table, changes) in tail.tables.sorted(by: { $0.key.name < $1.key.name }) { try write(changes, table) }
+            for (table, changes) in tail.tables.sorted(by: { $0.table.name < $1.table.name }) {
+                try write(changes, table)
+            }
         } catch {
             throw HoldfastError(error)
         }

@@ -140,6 +140,12 @@ struct Singles {
         enqueuedAt.append(time)
     }
 
+    /// Removes and returns the only write.
+    mutating func takeOnly() -> FrameContent.Entry {
+        bytes = 0
+        return FrameContent.Entry(write: writes.removeLast(), enqueuedAt: enqueuedAt.removeLast())
+    }
+
     /// Removes all writes, and keeps the memory for the next ones.
     mutating func removeAll() {
         writes.removeAll(keepingCapacity: true)

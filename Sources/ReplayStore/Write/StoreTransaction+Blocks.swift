@@ -27,9 +27,7 @@ extension StoreTransaction {
         guard queue.singles.count > 0 else { return }
         let level = core.options.compressionLevel
         if queue.singles.count == 1, PreparedFrame.isPlain(queue.singles.writes[0], codec: core.codec, level: level) {
-            let (write, time) = (queue.singles.writes[0], queue.singles.enqueuedAt[0])
-            queue.singles.removeAll()
-            return try storePlain(write, enqueuedAt: time, in: queue)
+            return try storePlain(queue.singles.takeOnly(), in: queue)
         }
         let frame = PreparedFrame(
             queue.singles.writes[...],
@@ -59,15 +57,13 @@ extension StoreTransaction {
     /// Stores a single write as an uncompressed block.
     ///
     /// The result is that of ``store(_:skipping:in:)``, without building a ``PreparedFrame`` first.
-    private mutating func storePlain(
-        _ write: OutstandingWrite,
-        enqueuedAt time: Timestamp,
-        in queue: QueueState
-    ) throws(HoldfastError) {
-        let content = FrameContent.encode(write, enqueuedAt: time)
+    private mutating func storePlain(_ entry: consuming FrameContent.Entry, in queue: QueueState) throws(HoldfastError)
+    {
+        let time = entry.enqueuedAt
+        let content = FrameContent.encode(entry.write, enqueuedAt: time)
         let chainBefore = queue.row.chain
         var chain = Chain(chainBefore)
-        chain.add(write, enqueuedAt: time)
+        chain.add(entry.write, enqueuedAt: time)
         queue.row.chain = chain.digest
         let header = BlockHeader(
             isCompressed: false,
@@ -78,13 +74,11 @@ extension StoreTransaction {
             firstPosition: queue.row.nextPosition,
             chainBefore: chainBefore,
             firstEnqueuedAt: time,
-            rawBytes: UInt32(write.rawBytes),
+            rawBytes: UInt32(entry.write.rawBytes),
             contentLength: content.count,
             frameLength: content.count
         )
-        if try store(header, content, in: queue) {
-            noteSmallBlock(header, .single(FrameContent.Entry(write: write, enqueuedAt: time)), in: queue)
-        }
+        if try store(header, content, in: queue) { noteSmallBlock(header, .single(entry), in: queue) }
     }
 
     /// Stores a block at the end of its queue; returns the result of ``putBlock(_:_:in:)``.
@@ -139,10 +133,12 @@ struct SmallBlocks {
     /// The most bytes of a small block before compression: larger ones are compressed alone.
     private static let bytesMax = 1 << 10
 
-    /// Adds the queue's last block, if it is small.
-    mutating func add(_ header: BlockHeader, _ entries: Entries, chainAfter: Hash128) {
-        guard header.skipped == nil, header.frameEntries <= Self.entriesMax, header.contentLength <= Self.bytesMax
-        else { return }
+    static func isSmall(_ header: BlockHeader) -> Bool {
+        header.skipped == nil && header.frameEntries <= entriesMax && header.contentLength <= bytesMax
+    }
+
+    /// Adds the queue's last block, which must be small.
+    mutating func add(_ header: BlockHeader, _ entries: consuming Entries, chainAfter: Hash128) {
         let block = Block(
             positions: header.firstPosition...header.lastPosition,
             contentLength: header.contentLength,
@@ -199,8 +195,10 @@ extension StoreTransaction {
     /// Notes the queue's last block, if it is small.
     ///
     /// Blocks of a replica are not merged, since its log has them already.
-    func noteSmallBlock(_ header: BlockHeader, _ entries: SmallBlocks.Entries, in queue: QueueState) {
-        if !core.isReplicated { queue.smallBlocks.add(header, entries, chainAfter: queue.row.chain) }
+    func noteSmallBlock(_ header: BlockHeader, _ entries: consuming SmallBlocks.Entries, in queue: QueueState) {
+        guard SmallBlocks.isSmall(header), !core.isReplicated else { return }
+        queue.smallBlocks.add(header, entries, chainAfter: queue.row.chain)
+        core.hasSmallBlocks = true
     }
 
     /// Merges one group of small blocks that are not in the data file yet; false if there is none.
@@ -239,7 +237,7 @@ extension StoreTransaction {
 
 extension StoreCore {
     /// Whether the next transactions merge blocks, since a checkpoint is due.
-    var isMergeDue: Bool { !hasMerged && running == nil && journal.needsCheckpoint }
+    var isMergeDue: Bool { hasSmallBlocks && running == nil && journal.needsCheckpoint }
 
     /// Merges all small blocks that are not in the data file yet.
     func mergeAll() throws(HoldfastError) {
@@ -250,7 +248,7 @@ extension StoreCore {
 
     /// Forgets the small blocks, since a checkpoint writes them to the data file.
     func forgetSmallBlocks() {
-        hasMerged = false
+        hasSmallBlocks = false
         for queue in queues.values { queue.smallBlocks.removeAll() }
     }
 }
