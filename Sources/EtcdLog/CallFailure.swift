@@ -17,7 +17,6 @@ struct CallFailure: Error {
     /// The cause of a failure, as far as the code must distinguish it.
     enum Reason: Sendable {
         case compacted
-        case futureRevision
         case noSpace
         case badToken
         case noAuthentication
@@ -114,7 +113,6 @@ extension CallFailure {
     private static func reason(_ message: String) -> Reason {
         let reasons: [(String, Reason)] = [
             ("required revision has been compacted", .compacted),
-            ("required revision is a future revision", .futureRevision),
             ("database space exceeded", .noSpace),
             ("invalid auth token", .badToken),
             ("revision of auth store is old", .badToken),

@@ -18,12 +18,10 @@ final class Connection: Sendable {
         let client: Client
         /// Keeps the client connected.
         let task: Task<Void, Never>
-        let number: UInt64
     }
 
     private struct State {
         var live: Live?
-        var number: UInt64 = 0
         /// When the earliest call began that is unanswered, as are all calls after it.
         var unansweredSince: ContinuousClock.Instant?
         var patience = Connection.patience.first
@@ -151,7 +149,7 @@ final class Connection: Sendable {
     /// Its calls go on, because one of them may wait for a long task of the member, such as a defragmentation.
     private func unanswered(_ live: Live, since began: ContinuousClock.Instant) {
         let isOver = state.withLock { state in
-            guard state.live?.number == live.number else { return false }
+            guard state.live?.client === live.client else { return false }
             let since = min(state.unansweredSince ?? began, began)
             state.unansweredSince = since
             guard ContinuousClock.now - since >= state.patience else { return false }
@@ -167,13 +165,12 @@ final class Connection: Sendable {
         try state.withLock { state in
             if let live = state.live { return live }
             guard !state.isClosed else { throw CallFailure.closed }
-            state.number += 1
             let client = Client(transport: try transport())
             let task = Task<Void, Never> {
                 // Each call reports the connection's error itself.
                 do { try await client.runConnections() } catch {}
             }
-            let live = Live(client: client, task: task, number: state.number)
+            let live = Live(client: client, task: task)
             state.live = live
             return live
         }

@@ -10,7 +10,7 @@ struct Election: Sendable {
 
     init(revision: Int64) { self.revision = revision }
 
-    init(_ leadership: Leadership, _ keys: LogKeys) throws(HoldfastError) {
+    init(_ leadership: Leadership) throws(HoldfastError) {
         guard leadership.token.count == 8 else {
             throw HoldfastError(code: .notLeader, message: "The leadership is of another log. Nothing was proposed.")
         }

@@ -25,7 +25,7 @@ struct EntryReader: Sendable {
 
     /// Why a watch ended.
     private enum Ending {
-        case compacted(through: Int64)
+        case compacted
         case failed(CallFailure)
     }
 
@@ -175,7 +175,7 @@ struct EntryReader: Sendable {
         for try await message in messages {
             progress.with { $0.messages += 1 }
             if message.canceled {
-                if message.compactRevision > 0 { return .compacted(through: message.compactRevision) }
+                if message.compactRevision > 0 { return .compacted }
                 throw refusal(message.cancelReason)
             }
             try checkCluster(message.header)

@@ -32,7 +32,7 @@ extension EtcdLog {
                     + "\(ReplicationLimits.commandBytesMax). Propose it in parts."
             )
         }
-        let election = try leadership.map { held throws(HoldfastError) in try Election(held, keys) }
+        let election = try leadership.map { held throws(HoldfastError) in try Election(held) }
         let key = keys.entry(id)
         let before = cluster.revisionSeen
         let request = WireTxnRequest.with {

@@ -8,8 +8,6 @@ struct EtcdLogging: Sendable {
     private let changes = Seldom()
     private let refusals = Seldom()
 
-    init(logger: Logger) { self.logger = logger }
-
     /// Logs a change of the member, but not each one.
     ///
     /// During an outage, each call tries several members per second.
