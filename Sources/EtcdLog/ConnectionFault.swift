@@ -23,13 +23,9 @@ struct ConnectionFault: Sendable {
     /// Finds the cause of an error; nil if the error says nothing about the connection.
     init?(_ error: RPCError, _ endpoint: Endpoint) {
         let causes = Array(sequence(first: error as any Error) { ($0 as? RPCError)?.cause }.prefix(8))
-        for cause in causes.reversed() {
-            if let found = Self.find(cause, endpoint) {
-                self = found
-                return
-            }
-        }
-        return nil
+        // The innermost cause is the most exact one.
+        guard let found = causes.compactMap({ Self.find($0, endpoint) }).last else { return nil }
+        self = found
     }
 
     private static func find(_ error: any Error, _ endpoint: Endpoint) -> Self? {

@@ -1,5 +1,6 @@
 #if Etcd
 internal import EtcdProtocol
+internal import Platform
 internal import RaftApply
 internal import SwiftProtobuf
 
@@ -30,7 +31,7 @@ extension EntryReader {
     /// - Returns: True if entries were deleted. Then ``LogDelivery/compacted(through:)`` was delivered, and the reader
     ///   is done.
     func readKeys() async throws -> Bool {
-        let last = progress.with { $0.last }
+        let last = progress.withLock { $0.last }
         var found: [Listed] = []
         var place = 0
         var end: UInt64?
@@ -61,7 +62,7 @@ extension EntryReader {
             let bytes = entries.reduce(0) { $0 + $1.command.count }
             requests = bytes > Self.shortBytesMax ? 1 : Self.requestsAtOnce
         }
-        if let end { progress.with { $0.last = max($0.last, end) } }
+        if let end { progress.withLock { $0.last = max($0.last, end) } }
         return false
     }
 
@@ -70,7 +71,7 @@ extension EntryReader {
     /// - Returns: Whether it was delivered.
     private func hasBeenTrimmed() async throws -> Bool {
         let trimmed = try await log.trimmedIndex()
-        guard trimmed > progress.with({ $0.last }) else { return false }
+        guard trimmed > progress.withLock({ $0.last }) else { return false }
         try await handoff.give(.compacted(through: trimmed))
         return true
     }

@@ -2,10 +2,10 @@
 internal import EtcdProtocol
 internal import FoundationEssentials
 internal import GRPCCore
+internal import Platform
 internal import RaftApply
 internal import ReplayStore
 internal import SwiftProtobuf
-internal import Synchronization
 
 /// Reads the log for one iterator: with watches, or from the keys if etcd has compacted the revisions.
 struct EntryReader: Sendable {
@@ -34,28 +34,19 @@ struct EntryReader: Sendable {
 
     let log: EtcdLog
     let handoff: Handoff<LogDelivery>
-    let progress: Shared
-
-    /// The progress, protected by a lock.
-    final class Shared: Sendable {
-        private let state: Mutex<Progress>
-
-        init(_ index: UInt64) { state = Mutex(Progress(last: index)) }
-
-        func with<Result: Sendable>(_ body: (inout Progress) -> Result) -> Result { state.withLock { body(&$0) } }
-    }
+    let progress: Lock<Progress>
 
     init(log: EtcdLog, index: UInt64, handoff: Handoff<LogDelivery>) {
         self.log = log
         self.handoff = handoff
-        progress = Shared(index)
+        progress = Lock(Progress(last: index))
     }
 
     /// Reads until the task is cancelled, or until the reader needs a snapshot because entries were trimmed.
     func run() async throws {
         var pause = Cluster.pauses.first
         while true {
-            let before = progress.with { $0.messages }
+            let before = progress.withLock { $0.messages }
             let connection = log.cluster.current
             let failure: CallFailure
             do {
@@ -72,13 +63,11 @@ struct EntryReader: Sendable {
                 failure = error.last
             }
             try Task.checkCancellation()
-            guard !log.cluster.isClosed else {
-                throw HoldfastError(code: .logUnavailable, message: "The log has been closed.")
-            }
+            guard !log.cluster.isClosed else { throw CallFailure.closed.unavailable }
             guard failure.isRetryable else { throw failure.unavailable }
             log.cluster.logging.watchEnded(connection.endpoint, failure.message)
             log.cluster.moveOn(from: connection, failure)
-            if progress.with({ $0.messages }) > before { pause = Cluster.pauses.first }
+            if progress.withLock({ $0.messages }) > before { pause = Cluster.pauses.first }
             try await Task.sleep(for: pause * Double.random(in: 0.5...1))
             pause = min(pause * 2, Cluster.pauses.last)
         }
@@ -91,7 +80,7 @@ struct EntryReader: Sendable {
     @discardableResult
     private func look(_ connection: Connection) async throws -> UInt64 {
         // Read the progress first: entries can be delivered while the request is under way.
-        let before = progress.with { (last: $0.last, entry: $0.entry?.index ?? 0) }
+        let before = progress.withLock { (last: $0.last, entry: $0.entry?.index ?? 0) }
         let request = WireRangeRequest.with {
             $0.key = Data(log.keys.head.bytes)
             $0.keysOnly = true
@@ -126,7 +115,7 @@ struct EntryReader: Sendable {
 
     /// Throws `logWentBack` if the answer comes from another cluster than the first answer.
     private func checkCluster(_ header: WireResponseHeader) throws {
-        let cluster = progress.with { progress in
+        let cluster = progress.withLock { progress in
             progress.clusterID = progress.clusterID ?? header.clusterID
             return progress.clusterID
         }
@@ -142,7 +131,7 @@ struct EntryReader: Sendable {
 
     private func watch(_ connection: Connection) async throws -> Ending {
         // Start with the last delivered entry if it is known, to verify that the log still has it.
-        let start = progress.with { $0.entry?.index == $0.last ? $0.last : $0.last + 1 }
+        let start = progress.withLock { $0.entry?.index == $0.last ? $0.last : $0.last + 1 }
         let request = WireWatchRequest.with {
             $0.createRequest.key = Data(log.keys.entries.start.bytes)
             $0.createRequest.rangeEnd = Data(log.keys.entries.end.bytes)
@@ -171,9 +160,9 @@ struct EntryReader: Sendable {
     private func follow(_ messages: Answers<WireWatchResponse>) async throws -> Ending {
         // Verify the first entry: a log that was restored or recreated has another entry at this index, even if it is
         // longer.
-        var unverified = progress.with { $0.entry?.index == $0.last ? $0.entry : nil }
+        var unverified = progress.withLock { $0.entry?.index == $0.last ? $0.entry : nil }
         for try await message in messages {
-            progress.with { $0.messages += 1 }
+            progress.withLock { $0.messages += 1 }
             if message.canceled {
                 if message.compactRevision > 0 { return .compacted }
                 throw refusal(message.cancelReason)
@@ -188,10 +177,10 @@ struct EntryReader: Sendable {
                 }
                 unverified = nil
             }
-            let last = progress.with { $0.last }
+            let last = progress.withLock { $0.last }
             let entries = puts.filter { $0.index > last }
             try await hand(entries)
-            if !entries.isEmpty { progress.with { $0.wasForbidden = false } }
+            if !entries.isEmpty { progress.withLock { $0.wasForbidden = false } }
         }
         return .failed(CallFailure(effect: .unknown, reason: .other, isRetryable: true, message: "The watch ended."))
     }
@@ -199,7 +188,7 @@ struct EntryReader: Sendable {
     /// The failure for the reason with which a member ended a watch.
     private func refusal(_ reason: String) -> CallFailure {
         let isForbidden = reason.hasSuffix("permission denied")
-        let wasForbidden = progress.with { progress in
+        let wasForbidden = progress.withLock { progress in
             defer { progress.wasForbidden = isForbidden }
             return progress.wasForbidden
         }
@@ -215,7 +204,7 @@ struct EntryReader: Sendable {
         guard let last = entries.last else { return }
         precondition(zip(entries, entries.dropFirst()).allSatisfy { $0.index < $1.index }, "entries out of order")
         try await handoff.give(.entries(entries))
-        progress.with { progress in
+        progress.withLock { progress in
             progress.last = last.index
             progress.entry = (last.index, last.command.hashValue)
         }
@@ -227,13 +216,13 @@ struct EntryReader: Sendable {
         var isBehind = false
         while true {
             try await Task.sleep(for: Self.silence)
-            let now = progress.with { $0.messages }
+            let now = progress.withLock { $0.messages }
             defer { messages = now }
             guard now == messages, !handoff.isFull else {
                 isBehind = false
                 continue
             }
-            let last = progress.with { $0.last }
+            let last = progress.withLock { $0.last }
             let head: UInt64
             do {
                 head = try await look(connection)
@@ -243,7 +232,7 @@ struct EntryReader: Sendable {
             // The first time, the entry may still be on its way.
             let wasBehind = isBehind
             isBehind = head > last
-            if wasBehind, isBehind, progress.with({ $0.messages }) == now, !handoff.isFull {
+            if wasBehind, isBehind, progress.withLock({ $0.messages }) == now, !handoff.isFull {
                 return CallFailure(
                     effect: .unknown,
                     reason: .other,
@@ -253,6 +242,5 @@ struct EntryReader: Sendable {
             }
         }
     }
-
 }
 #endif
