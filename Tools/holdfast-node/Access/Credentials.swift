@@ -41,9 +41,6 @@ final class Credentials: Sendable {
         init(_ description: String) { self.description = description }
     }
 
-    /// The bytes of the files, by option.
-    private typealias Files = [String: [UInt8]]
-
     private struct Content: Sendable {
         var files: Files
         /// For the clients of this process; nil without TLS.
@@ -64,7 +61,7 @@ final class Credentials: Sendable {
             "--http-key": options.key, "--http-tokens": options.tokens, "--http-clients": clients,
         ]
         paths = all.compactMapValues(\.self)
-        content = Mutex(try Self.content(Self.read(paths), paths))
+        content = Mutex(try Self.content(Files(reading: paths)))
     }
 
     /// For the next client; nil without TLS.
@@ -80,10 +77,10 @@ final class Credentials: Sendable {
         var refused: Files?
         while true {
             try await Task.sleep(for: Self.lookEvery)
-            let files = Self.read(paths)
+            let files = Files(reading: paths)
             guard files != content.withLock({ $0.files }), files != refused else { continue }
             do {
-                let new = try Self.content(files, paths)
+                let new = try Self.content(files)
                 content.withLock { $0 = new }
                 refused = nil
                 logger.notice("The HTTP API uses its changed certificates and tokens")
@@ -102,38 +99,32 @@ final class Credentials: Sendable {
         let files = content.withLock { $0.files }
         var configuration = TLSConfiguration.makeClientConfiguration()
         configuration.minimumTLSVersion = .tlsv12
-        if let authority = try Self.certificates("--http-authority", files, paths) {
+        if let authority = try files.certificates("--http-authority") {
             configuration.trustRoots = .certificates(authority)
         }
-        if let (chain, key) = try Self.identity(files, paths) {
+        if let (chain, key) = try files.identity() {
             configuration.certificateChain = chain
             configuration.privateKey = key
         }
-        return try Self.context(configuration, paths)
+        return try files.context(configuration)
     }
 
-    // MARK: Files
-
-    private static func read(_ paths: [String: String]) -> Files {
-        paths.compactMapValues { FileManager.default.contents(atPath: $0).map { [UInt8]($0) } }
-    }
-
-    private static func content(_ files: Files, _ paths: [String: String]) throws(Fault) -> Content {
-        for (option, path) in paths where files[option] == nil {
+    private static func content(_ files: Files) throws(Fault) -> Content {
+        for (option, path) in files.paths where files.bytes[option] == nil {
             throw Fault("The file '\(path)' of \(option) cannot be read.")
         }
         var content = Content(files: files)
-        if let bytes = files["--http-tokens"] {
+        if let bytes = files.bytes["--http-tokens"] {
             do throws(Fault) {
                 content.tokens = try Tokens(parsing: String(decoding: bytes, as: UTF8.self))
             } catch {
-                throw Fault("The file '\(paths["--http-tokens"] ?? "")' of --http-tokens is invalid: \(error).")
+                throw Fault("The file '\(files.paths["--http-tokens"] ?? "")' of --http-tokens is invalid: \(error).")
             }
         }
         // Find an invalid file now, and not at the first request to another replica.
-        _ = try certificates("--http-authority", files, paths)
-        let clients = try certificates("--http-clients", files, paths)
-        guard let (chain, key) = try identity(files, paths) else {
+        _ = try files.certificates("--http-authority")
+        let clients = try files.certificates("--http-clients")
+        guard let (chain, key) = try files.identity() else {
             guard clients == nil else { throw Fault("--http-clients needs --http-certificate and --http-key.") }
             return content
         }
@@ -146,46 +137,50 @@ final class Credentials: Sendable {
             configuration.certificateVerification = .noHostnameVerification
             configuration.trustRoots = .certificates(clients)
         }
-        content.server = try context(configuration, paths)
+        content.server = try files.context(configuration)
         return content
     }
 
-    private static func certificates(
-        _ option: String,
-        _ files: Files,
-        _ paths: [String: String]
-    ) throws(Fault) -> [NIOSSLCertificate]? {
-        guard let bytes = files[option] else { return nil }
-        guard let all = try? NIOSSLCertificate.fromPEMBytes(bytes), !all.isEmpty else {
-            throw Fault("The file '\(paths[option] ?? "")' of \(option) has no valid certificate in PEM format.")
-        }
-        return all
-    }
+    // MARK: Files
 
-    private static func identity(
-        _ files: Files,
-        _ paths: [String: String]
-    ) throws(Fault) -> ([NIOSSLCertificateSource], NIOSSLPrivateKeySource)? {
-        guard let chain = try certificates("--http-certificate", files, paths), let bytes = files["--http-key"] else {
-            return nil
-        }
-        guard let key = try? NIOSSLPrivateKey(bytes: bytes, format: .pem) else {
-            throw Fault("The file '\(paths["--http-key"] ?? "")' of --http-key has no valid key in PEM format.")
-        }
-        return (chain.map { .certificate($0) }, .privateKey(key))
-    }
+    /// The paths and the bytes of the files, by option.
+    private struct Files: Sendable, Equatable {
+        let paths: [String: String]
+        /// A file that cannot be read is missing here.
+        let bytes: [String: [UInt8]]
 
-    private static func context(
-        _ configuration: TLSConfiguration,
-        _ paths: [String: String]
-    ) throws(Fault) -> NIOSSLContext {
-        do {
-            return try NIOSSLContext(configuration: configuration)
-        } catch {
-            throw Fault(
-                "The key '\(paths["--http-key"] ?? "")' does not belong to the certificate "
-                    + "'\(paths["--http-certificate"] ?? "")': \(error)"
-            )
+        init(reading paths: [String: String]) {
+            self.paths = paths
+            bytes = paths.compactMapValues { FileManager.default.contents(atPath: $0).map { [UInt8]($0) } }
+        }
+
+        func certificates(_ option: String) throws(Fault) -> [NIOSSLCertificate]? {
+            guard let bytes = bytes[option] else { return nil }
+            guard let all = try? NIOSSLCertificate.fromPEMBytes(bytes), !all.isEmpty else {
+                throw Fault("The file '\(paths[option] ?? "")' of \(option) has no valid certificate in PEM format.")
+            }
+            return all
+        }
+
+        func identity() throws(Fault) -> ([NIOSSLCertificateSource], NIOSSLPrivateKeySource)? {
+            guard let chain = try certificates("--http-certificate"), let bytes = bytes["--http-key"] else {
+                return nil
+            }
+            guard let key = try? NIOSSLPrivateKey(bytes: bytes, format: .pem) else {
+                throw Fault("The file '\(paths["--http-key"] ?? "")' of --http-key has no valid key in PEM format.")
+            }
+            return (chain.map { .certificate($0) }, .privateKey(key))
+        }
+
+        func context(_ configuration: TLSConfiguration) throws(Fault) -> NIOSSLContext {
+            do {
+                return try NIOSSLContext(configuration: configuration)
+            } catch {
+                throw Fault(
+                    "The key '\(paths["--http-key"] ?? "")' does not belong to the certificate "
+                        + "'\(paths["--http-certificate"] ?? "")': \(error)"
+                )
+            }
         }
     }
 }
