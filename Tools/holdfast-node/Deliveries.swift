@@ -54,12 +54,12 @@ final class Deliveries: Sendable {
         self.logger = logger
     }
 
-    /// Returns a sink that calls `sink` and records the result.
-    func watching(_ sink: @escaping ReplaySink, _ controller: ReplicatedController) -> ReplaySink {
-        { [self] batch in
+    /// Returns a target that sends to `target`, and records the results.
+    func watching(_ target: any ReplayTarget, _ controller: ReplicatedController) -> any ReplayTarget {
+        WatchedTarget(target: target) { [self] batch in
             let begun = System.elapsedMilliseconds
             do {
-                try await sink(batch)
+                try await target.send(batch)
                 regions.withLock { $0[batch.region]?.failure = nil }
             } catch {
                 let milliseconds = System.elapsedMilliseconds - begun
@@ -69,11 +69,6 @@ final class Deliveries: Sendable {
                 throw error
             }
         }
-    }
-
-    /// Returns a target that sends to `target`, and records the results.
-    func watching(_ target: any ReplayTarget, _ controller: ReplicatedController) -> any ReplayTarget {
-        WatchedTarget(target: target, sink: watching({ batch in try await target.send(batch) }, controller))
     }
 
     private struct WatchedTarget: ReplayTarget {

@@ -15,8 +15,8 @@ struct NodeAPI: Sendable {
     let log: EtcdLog
     let snapshots: HTTPSnapshots
     let deliveries: Deliveries
-    let failovers: Failovers
     let endpoint: APIEndpoint
+    let failovers = Failovers()
     let history = QueueHistory()
 
     private static let pieceBytes = 256 << 10

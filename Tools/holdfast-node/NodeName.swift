@@ -16,13 +16,6 @@ struct NodeName: Sendable {
     let lookEveryMilliseconds: Int64
     private let process = String(UInt64.random(in: 0...(.max)), radix: 16)
 
-    init(_ name: String, of address: String, in log: EtcdLog, lookEveryMilliseconds: Int64) {
-        self.name = name
-        self.address = address
-        self.log = log
-        self.lookEveryMilliseconds = lookEveryMilliseconds
-    }
-
     /// Holds the name until the task is cancelled.
     ///
     /// - Throws: ``HoldfastError`` with `inUse` if another process has it.

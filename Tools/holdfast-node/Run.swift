@@ -149,10 +149,9 @@ struct Run: AsyncParsableCommand {
             log: log,
             snapshots: snapshots,
             deliveries: deliveries,
-            failovers: Failovers(),
             endpoint: endpoint
         )
-        let ownName = NodeName(name, of: endpoint.base, in: log, lookEveryMilliseconds: maintenance)
+        let ownName = NodeName(log: log, name: name, address: endpoint.base, lookEveryMilliseconds: maintenance)
         logger.notice(
             "Ready",
             metadata: ["holdfast.http": "\(listen)", "holdfast.index": "\(stateMachine.applied.index)"]
