@@ -30,11 +30,7 @@ struct Query {
 
     subscript(_ name: String) -> String? { items.first { $0.name == name }?.value }
 
-    func number(_ name: String) throws -> UInt64? {
-        guard let text = self[name] else { return nil }
-        guard let number = UInt64(text) else { throw BadRequest("'\(name)' is not a whole number.") }
-        return number
-    }
+    func number(_ name: String) throws -> UInt64? { try self[name].map { try Self.parse($0, of: name) } }
 
     /// Whether a parameter is `true`; false if it is missing.
     func flag(_ name: String) throws -> Bool {
@@ -47,10 +43,12 @@ struct Query {
 
     /// All numbers of a parameter that may be repeated.
     func numbers(_ name: String) throws -> [UInt64] {
-        try items.filter { $0.name == name }.map { item in
-            guard let number = UInt64(item.value) else { throw BadRequest("'\(name)' is not a whole number.") }
-            return number
-        }
+        try items.filter { $0.name == name }.map { try Self.parse($0.value, of: name) }
+    }
+
+    private static func parse(_ text: String, of name: String) throws -> UInt64 {
+        guard let number = UInt64(text) else { throw BadRequest("'\(name)' is not a whole number.") }
+        return number
     }
 
     /// The form in which to return values.

@@ -33,7 +33,7 @@ struct Status: AsyncParsableCommand {
 
     func run() async throws {
         let base = node.contains("://") ? node : "http://\(node)"
-        let address = String(base.trimmingSuffix { $0 == "/" })
+        let address = base.withoutFinalSlashes
         guard let url = URL(string: address + "/status"), url.postFault == nil else {
             throw ValidationError("'\(printable(node))' is not an address such as http://10.0.0.1:7001.")
         }
@@ -47,13 +47,12 @@ struct Status: AsyncParsableCommand {
         }
         let problems = status.problems(address)
         let output = File(adopting: 1, path: "standard output")
-        if (format ?? (output.isTerminal ? .table : .json)) == .table {
-            try output.write(Array((status.table(problems).joined(separator: "\n") + "\n").utf8))
-        } else {
-            try output.write(
-                Array((JSON.object(members + [("problems", .array(problems.map(\.json)))]).line + "\n").utf8)
-            )
-        }
+        let lines: [String] =
+            switch format ?? (output.isTerminal ? Format.table : Format.json) {
+            case .table: status.table(problems)
+            case .json: [JSON.object(members + [("problems", .array(problems.map(\.json)))]).line]
+            }
+        try output.write(Array((lines.joined(separator: "\n") + "\n").utf8))
     }
 
     private func ask(_ url: URL, _ address: String) async throws -> [UInt8] {
@@ -82,14 +81,6 @@ struct Status: AsyncParsableCommand {
         // If standard error cannot be written, the message cannot be shown at all.
         try? File(adopting: 2, path: "standard error").write(Array("holdfast-node: \(printable(message))\n".utf8))
         return ExitCode(69)
-    }
-}
-
-extension StringProtocol {
-    fileprivate func trimmingSuffix(while matches: (Character) -> Bool) -> SubSequence {
-        var text = self[...]
-        while let last = text.last, matches(last) { text.removeLast() }
-        return text
     }
 }
 #endif

@@ -66,10 +66,14 @@ struct APIEndpoint: Sendable {
         if let fault = URL(string: text)?.postFault ?? (URL(string: text) == nil ? "it is no URL" : nil) {
             throw ValidationError("--advertise '\(text)' cannot be reached: \(fault).")
         }
-        return String(text.reversed().drop { $0 == "/" }.reversed())
+        return text.withoutFinalSlashes
     }
 
     /// The hosts of its addresses.
     var names: [String] { [address.host, URL(string: base).map { ListenAddress.host(of: $0) } ?? ""] }
+}
+
+extension String {
+    var withoutFinalSlashes: String { String(reversed().drop { $0 == "/" }.reversed()) }
 }
 #endif
