@@ -60,28 +60,18 @@ extension DrainReceipt {
 }
 
 extension FailoverMachine {
-    /// The acting primary and the epoch, with the given events.
-    func json(_ events: [FailoverEvent]) -> JSON {
-        .object([
-            ("epoch", .unsigned(epoch)), ("actingPrimary", .string(actingPrimary.rawValue)),
-            ("events", .array(events.map(\.json))),
-        ])
-    }
-
     /// The deployment and its queues, as of one index.
     func json(_ view: ReplicaView, member: String) throws -> JSON {
         .object([
             ("member", .string(member)), ("index", .unsigned(view.index)), ("epoch", .unsigned(epoch)),
             ("actingPrimary", .string(actingPrimary.rawValue)),
-            ("regions", .array(try view.queues.map { $0.json(try status(of: $0.region)) })),
+            ("regions", .array(try view.queues.map { JSON.object($0.members(try status(of: $0.region))) })),
             ("configuration", configuration.json),
         ])
     }
 }
 
 extension QueueStatistics {
-    func json(_ status: RegionStatus) -> JSON { .object(members(status)) }
-
     func members(_ status: RegionStatus) -> [(String, JSON)] {
         [
             ("region", .string(region.rawValue)), ("role", .string(status.role.rawValue)),

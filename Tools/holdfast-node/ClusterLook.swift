@@ -53,10 +53,8 @@ struct ClusterLook: Sendable {
 extension ClusterLook.Member {
     var json: JSON {
         .object([
-            ("member", .string(report.member)), ("address", address.map { .string($0) } ?? .null),
-            ("syncedIndex", .unsigned(report.syncedIndex)), ("lag", .unsigned(lag)),
-            ("silentMs", .integer(silentMilliseconds)),
-            ("missingSnapshot", report.missingSnapshot.map { .unsigned($0) } ?? .null),
+            ("member", report.member.json), ("address", address.json), ("syncedIndex", report.syncedIndex.json),
+            ("lag", lag.json), ("silentMs", silentMilliseconds.json), ("missingSnapshot", report.missingSnapshot.json),
         ])
     }
 }

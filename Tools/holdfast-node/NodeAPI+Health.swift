@@ -61,7 +61,7 @@ extension NodeAPI {
         let answer = JSON.members([
             "ready": .bool(obstacle == nil), "member": .string(replica.options.name),
             "appliedIndex": .unsigned(replica.stateMachine.applied.index),
-            "lastIndex": last.map { .unsigned($0) } ?? .null,
+            "lastIndex": last.json,
             "reason": obstacle.map { .string($0.reason) }, "message": obstacle.map { .string($0.message) },
         ])
         return .json(.object(answer), obstacle == nil ? .ok : .serviceUnavailable)

@@ -32,32 +32,20 @@ extension NodeAPI {
             )
         }
         let machine = view.machine
-        let entries: [(String, JSON)] = [
-            ("lastIndex", look.map { .unsigned($0.lastIndex) } ?? .null), ("log", Self.log(log.place, failure)),
-            ("leader", look?.leader.map { .string($0) } ?? .null),
-        ]
-        let lead: [(String, JSON)] = [
-            ("epoch", machine.map { .unsigned($0.epoch) } ?? .null),
-            ("actingPrimary", machine.map { .string($0.actingPrimary.rawValue) } ?? .null),
-            ("configuration", machine?.configuration.json ?? .null),
-        ]
-        let own: [(String, JSON)] = [
-            ("member", .string(replica.options.name)), ("appliedIndex", .unsigned(view.index)),
-        ]
         let members = look?.members.map(\.json) ?? []
-        let others = JSON.members([
-            "replicas": .array(members), "regions": .array(regions),
+        let answer = JSON.members([
+            "member": replica.options.name.json, "appliedIndex": view.index.json,
+            "lastIndex": (look?.lastIndex).json, "log": Self.log(log.place, failure), "leader": (look?.leader).json,
+            "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary.rawValue).json,
+            "configuration": (machine?.configuration.json).json, "replicas": members.json, "regions": regions.json,
             "exposure": endpoint.exposure.map { .string($0) },
         ])
-        return .object(own + entries + lead + others)
+        return .object(answer)
     }
 
     /// Where the log is, and why it takes no writes.
     private static func log(_ place: (endpoints: [String], prefix: String), _ failure: String?) -> JSON {
-        .object([
-            ("endpoints", .array(place.endpoints.map { .string($0) })), ("prefix", .string(place.prefix)),
-            ("writeFailure", failure.map { .string($0) } ?? .null),
-        ])
+        .object([("endpoints", place.endpoints.json), ("prefix", place.prefix.json), ("writeFailure", failure.json)])
     }
 
     /// The results of the leading replica's sends, by region; nil if that replica cannot be asked.

@@ -217,8 +217,12 @@ struct NodeAPI: Sendable {
 
     /// The events, and the acting primary as far as this replica has applied the log.
     private func lead(_ events: [FailoverEvent]) -> Response {
-        replica.stateMachine.machine.map { .json($0.json(events)) }
-            ?? .json(.object([("events", .array(events.map(\.json)))]))
+        let machine = replica.stateMachine.machine
+        let answer = JSON.members([
+            "epoch": machine.map { .unsigned($0.epoch) },
+            "actingPrimary": machine.map { .string($0.actingPrimary.rawValue) }, "events": .array(events.map(\.json)),
+        ])
+        return .json(.object(answer))
     }
 
     // MARK: Reads
