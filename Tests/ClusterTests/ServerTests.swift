@@ -58,6 +58,19 @@ import Testing
         #expect(outcome.status == 64 && outcome.talk.contains("--name") && !FileSystem.exists(directory.appending("r")))
     }
 
+    @Test("a key for etcd without its certificate is refused, so that nothing is sent unencrypted")
+    func keyAlone() async throws {
+        let directory = try TemporaryDirectory()
+        let words = [directory.appending("r"), "--name", "r1", "--etcd", "127.0.0.1:\(try LoopbackPort.free())"]
+        let key = ["--key", directory.appending("key.pem"), "--listen", "127.0.0.1:\(try LoopbackPort.free())"]
+        // A node that accepts the options waits for etcd without end.
+        let outcome = try await Tool.runBeside(
+            ["20", Tool.path("holdfast-node")] + words + key,
+            program: "/usr/bin/timeout"
+        )
+        #expect(outcome.status != 0 && outcome.talk.contains("give both or neither"), "\(outcome.talk)")
+    }
+
     @Test("a client may use HTTP/1.0, send several requests at once, close its side, or name the whole address")
     func clients() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 1)

@@ -22,13 +22,13 @@ struct BodyMembers {
     /// The value of a member; nil if it is missing or null.
     func read<Value>(_ name: String, _ value: (JSON) -> Value?, _ what: String) throws -> Value? {
         guard let member = members[name], !member.isNull else { return nil }
-        guard let value = value(member) else { throw BadRequest("\"\(name)\" is not a \(what).") }
+        guard let value = value(member) else { throw BadRequest("\"\(name)\" is not \(what).") }
         return value
     }
 
     /// A whole number in a range; nil if it is missing or null.
     func number(_ name: String, _ range: ClosedRange<UInt64>) throws -> UInt64? {
-        guard let number = try read(name, \.unsignedValue, "whole number") else { return nil }
+        guard let number = try read(name, \.unsignedValue, "a whole number") else { return nil }
         guard range.contains(number) else {
             throw BadRequest("\"\(name)\" is \(number); give \(range.lowerBound) to \(range.upperBound).")
         }

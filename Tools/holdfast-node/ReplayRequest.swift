@@ -29,7 +29,7 @@ extension ReplaySettings {
         if members.names("attemptsMax") {
             settings.attemptsMax = try members.number("attemptsMax", 1...large).map { UInt32(clamping: $0) }
         }
-        if let name = try members.read("exhausted", \.stringValue, "text") {
+        if let name = try members.read("exhausted", \.stringValue, "a string") {
             guard let exhaustion = Exhaustion(name: name) else {
                 throw BadRequest("\"exhausted\" is '\(name)'; give halt, park or parkKey.")
             }

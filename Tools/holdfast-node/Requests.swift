@@ -99,8 +99,8 @@ struct DeploymentRequest {
     /// `present`: The current configuration; nil if there is no deployment yet.
     init(_ body: [UInt8], changing present: FailoverConfiguration?) throws {
         let members = try BodyMembers(body, known: Self.known)
-        let local = try members.read("local", \.stringValue, "text").map(regionName)
-        let regions = try members.read("regions", \.elements, "list of names")?.map {
+        let local = try members.read("local", \.stringValue, "a string").map(regionName)
+        let regions = try members.read("regions", \.elements, "a list of names")?.map {
             try regionName($0.stringValue ?? "")
         }
         if let present {
@@ -112,33 +112,33 @@ struct DeploymentRequest {
             guard let regions else { throw BadRequest("\"regions\" is not a list of names.") }
             configuration = FailoverConfiguration(local: local, regions: regions)
         }
-        if let tiers = try members.read("tiers", \.elements, "list of lists of names") {
+        if let tiers = try members.read("tiers", \.elements, "a list of lists of names") {
             configuration.tiers = try tiers.map { tier in
                 guard let names = tier.elements else { throw BadRequest("\"tiers\" is not a list of lists of names.") }
                 return try names.map { try regionName($0.stringValue ?? "") }
             }
         }
-        if let after = try members.read("suspectAfterMs", \.signedValue, "whole number") {
+        if let after = try members.read("suspectAfterMs", \.signedValue, "a whole number") {
             configuration.suspectAfterMilliseconds = after
         }
-        if let capacity = try members.read("historyCapacity", \.signedValue, "whole number") {
+        if let capacity = try members.read("historyCapacity", \.signedValue, "a whole number") {
             configuration.historyCapacity = Int(clamping: capacity)
         }
         if members.names("detectorPauseAfterMs") {
             configuration.detectorPauseAfterMilliseconds =
-                try members.read("detectorPauseAfterMs", \.signedValue, "whole number")
+                try members.read("detectorPauseAfterMs", \.signedValue, "a whole number")
         }
         if let automatic = try members.read("automaticFailover", \.boolValue, "true or false") {
             configuration.automaticFailover = automatic
         }
         if members.names("leaseMs") {
-            configuration.leaseMilliseconds = try members.read("leaseMs", \.signedValue, "whole number")
+            configuration.leaseMilliseconds = try members.read("leaseMs", \.signedValue, "a whole number")
         }
         if members.names("entriesMax") {
-            limits.append((\.entriesMax, try members.read("entriesMax", \.unsignedValue, "whole number")))
+            limits.append((\.entriesMax, try members.read("entriesMax", \.unsignedValue, "a whole number")))
         }
         if members.names("bytesMax") {
-            limits.append((\.bytesMax, try members.read("bytesMax", \.unsignedValue, "whole number")))
+            limits.append((\.bytesMax, try members.read("bytesMax", \.unsignedValue, "a whole number")))
         }
         force = try members.read("force", \.boolValue, "true or false") ?? false
     }

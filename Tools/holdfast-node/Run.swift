@@ -224,7 +224,7 @@ struct Run: AsyncParsableCommand {
     private func etcdConfiguration() throws -> EtcdConfiguration {
         var configuration = EtcdConfiguration(endpoints: etcd.split(separator: ",").map(String.init))
         configuration.prefix = prefix
-        if authority != nil || certificate != nil {
+        if authority != nil || certificate != nil || key != nil {
             configuration.tls = EtcdConfiguration.TLS(
                 authorityPath: authority,
                 certificatePath: certificate,
