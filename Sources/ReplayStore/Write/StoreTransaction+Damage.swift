@@ -27,8 +27,7 @@ extension StoreTransaction {
                 + "entries: it has stopped, and takes a snapshot of another member.",
             region: queue.region
         )
-        core.failure = core.failure ?? error
-        throw error
+        throw failed(error)
     }
 
     /// Moves the head over missing positions.

@@ -18,8 +18,7 @@ extension StoreTransaction {
         do throws(HoldfastError) {
             try DataFile.verify(core.space.place.directory + DataFile.name, .trees)
         } catch {
-            core.failure = core.failure ?? error
-            throw error
+            throw failed(error)
         }
         core.arePagesVerified = true
     }

@@ -148,8 +148,7 @@ extension StoreTransaction {
         do throws(HoldfastError) {
             pair = try core.rows.pair(upTo: Key.number(position), in: .queue(queue.row.number))
         } catch {
-            core.failure = core.failure ?? error
-            throw error
+            throw failed(error)
         }
         let block = try pair.flatMap { pair throws(HoldfastError) in try read(pair.value.span, of: queue, at: position)
         }
@@ -187,8 +186,7 @@ extension StoreTransaction {
                 + "not be compared with it. This replica has stopped, and takes a snapshot of another member.",
             region: queue.region
         )
-        core.failure = core.failure ?? error
-        return error
+        return failed(error)
     }
 
     // MARK: Dead letters

@@ -23,12 +23,14 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// The transaction's number: one more than that of the last one that committed.
     var number: UInt64 { core.lastTransaction + 1 }
 
-    /// Notes that LMDB failed, so that the transaction is dropped.
-    func failed(_ error: LMDBError) -> HoldfastError {
-        let mapped = HoldfastError(error)
-        core.failure = core.failure ?? mapped
-        return mapped
+    /// Drops the transaction because of `error`, unless an earlier failure has done so, and returns `error`.
+    func failed(_ error: HoldfastError) -> HoldfastError {
+        core.failure = core.failure ?? error
+        return error
     }
+
+    /// Drops the transaction because LMDB failed.
+    func failed(_ error: LMDBError) -> HoldfastError { failed(HoldfastError(error)) }
 
     // MARK: Rows
 
@@ -117,8 +119,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         do throws(HoldfastError) {
             value = try core.rows.value(of: key, in: table)
         } catch {
-            core.failure = core.failure ?? error
-            throw error
+            throw failed(error)
         }
         guard let value else {
             try core.rows.verifyAbsence(of: key, in: table)
@@ -138,8 +139,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         do throws(HoldfastError) {
             try core.rows.scan(table, from: start, body)
         } catch {
-            if error.systemCall != nil { core.failure = core.failure ?? error }
-            throw error
+            throw error.systemCall == nil ? error : failed(error)
         }
     }
 
@@ -164,8 +164,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
                 "The keys of 'queue/\(queue)' are out of order at \(position). Nothing was changed. Keep a copy of the "
                 + "store, and run 'holdfast check --level full'."
         )
-        core.failure = core.failure ?? error
-        throw error
+        throw failed(error)
     }
 
     /// The error for a block whose pages cannot be released, because they may belong to others.
@@ -192,8 +191,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
                     + "damaged. Nothing was changed. Keep a copy of the store, and run 'holdfast recover STORE --to NEW'."
             )
             core.needsCheckpoint = true
-            core.failure = core.failure ?? error
-            throw error
+            throw failed(error)
         }
         do throws(LMDBError) {
             try core.stored.verifyPair(behind: core.tail[table]?.front ?? [], in: table)
