@@ -179,23 +179,6 @@ extension Transaction {
             throw HoldfastError(error)
         }
     }
-
-    /// The verified fields of some rows of a small table, by key.
-    package func rows(
-        of table: Table,
-        _ database: Database,
-        where isWanted: ([UInt8]) -> Bool = { _ in true }
-    ) throws(HoldfastError) -> [[UInt8]: [UInt8]] {
-        var rows: [[UInt8]: [UInt8]] = [:]
-        try scan(database, of: table) { (key, value) throws(HoldfastError) in
-            guard isWanted(key) else { return true }
-            rows[key] = try format("A row of '\(table.name)'") { () throws(FormatError) in
-                try Row.open(value, key: key, in: table)
-            }
-            return true
-        }
-        return rows
-    }
 }
 
 extension Cursor {
