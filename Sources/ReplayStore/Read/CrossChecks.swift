@@ -41,11 +41,7 @@ extension StoreView {
     ///
     /// An empty history is accepted: its capacity can be 0, or a recovery did not keep it.
     package func verifyHistory() throws(HoldfastError) {
-        let key = Key.controller(ControllerRows.Name.events.rawValue)
-        guard let fields = try controllerRow(key) else { return }
-        let next = try format("The event number") { () throws(FormatError) in
-            try ControllerRows.number(decoding: fields.span)
-        }
+        guard let next = try nextEvent() else { return }
         var last: UInt64?
         try scanKeys(.history) { (key) throws(HoldfastError) in
             let number = try format("A key of 'history'") { () throws(FormatError) in try Key.number(from: key.span) }

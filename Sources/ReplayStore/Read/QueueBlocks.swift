@@ -31,13 +31,17 @@ extension RowReader where Self: ~Copyable {
     ) throws(HoldfastError) -> [[UInt8]: [UInt8]] {
         var rows: [[UInt8]: [UInt8]] = [:]
         try scan(table) { (key, value) throws(HoldfastError) in
-            guard isWanted(key) else { return true }
-            rows[key] = try format("A row of '\(table.name)'") { () throws(FormatError) in
-                try Row.open(value, key: key, in: table)
-            }
+            if isWanted(key) { rows[key] = try table.fields(of: value, key: key) }
             return true
         }
         return rows
+    }
+
+    /// The verified fields of the failover machine's rows in the table `controller`, by key.
+    ///
+    /// The replay settings of the regions are not among them, since damage there affects only one region.
+    package func machineRows() throws(HoldfastError) -> [[UInt8]: [UInt8]] {
+        try rows(of: .controller, where: Key.isMachine)
     }
 
     /// Calls `body` with each block of a queue whose key is `position` or greater, in order, until it returns false.

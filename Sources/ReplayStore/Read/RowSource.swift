@@ -27,11 +27,23 @@ struct RowSource {
 
     /// Throws if `key` seems to be missing, but a row next to its place may belong to it, with a damaged key.
     ///
+    /// The checksum of a row covers its key. So a row next to the place belongs to `key` if its checksum is right with
+    /// `key`, but not with its own key. It may also belong to `key` if its checksum is wrong and the two keys differ
+    /// only by one byte at the end, since a flipped bit can change the length of a key.
+    ///
     /// - Throws: `damaged`.
     func verifyAbsence(of key: [UInt8], in table: Table) throws(HoldfastError) {
         // If the key was changed or deleted since the last checkpoint, the data file does not matter.
         guard tail[table]?.pair(key) == nil else { return }
-        try stored.verifyAbsence(of: key, in: table)
+        for pair in try stored.neighbours(of: key, in: table) where table.hasRows {
+            guard (try? Row.open(pair.value.span, key: pair.key, in: table)) == nil else { continue }
+            let isLonger = pair.key.count == key.count + 1 && pair.key.starts(with: key)
+            let isShorter = pair.key.count + 1 == key.count && key.starts(with: pair.key)
+            if isLonger || isShorter || (try? Row.open(pair.value.span, key: key, in: table)) != nil {
+                let error = FormatError("a row's key is not the one that was written")
+                throw HoldfastError(error, in: "A row of '\(table.name)'")
+            }
+        }
     }
 
     /// The pair of `key`, or else the last pair before it; nil if there is none.
@@ -92,9 +104,6 @@ struct RowSource {
         }
         return count
     }
-
-    /// The free space in the data file, and its last transaction; this reads the whole free list.
-    func space() throws(HoldfastError) -> StoreView.Space { try stored.space() }
 }
 
 /// Merges the pairs of the data file with later changes, in the order of their keys.
@@ -167,13 +176,6 @@ enum StoredRows {
         }
     }
 
-    /// Throws if `key` seems to be missing, but a row next to its place may belong to it, with a damaged key.
-    ///
-    /// - Throws: `damaged`.
-    func verifyAbsence(of key: [UInt8], in table: Table) throws(HoldfastError) {
-        try table.verifyAbsence(of: key, beside: try neighbours(of: key, in: table))
-    }
-
     /// The first pair at or after `key`, and the last pair before it, if they exist.
     func neighbours(of key: [UInt8], in table: Table) throws(HoldfastError) -> [(key: [UInt8], value: [UInt8])] {
         switch self {
@@ -217,22 +219,11 @@ enum StoredRows {
 }
 
 extension Table {
-    /// Throws if `key` seems to be missing, but one of the pairs next to its place may belong to it, with a damaged
-    /// key.
+    /// The fields of a stored row.
     ///
-    /// The checksum of a row covers its key. So a row next to the place belongs to `key` if its checksum is right with
-    /// `key`, but not with its own key. It may also belong to `key` if its checksum is wrong and the two keys differ
-    /// only by one byte at the end, since a flipped bit can change the length of a key.
-    func verifyAbsence(
-        of key: [UInt8],
-        beside neighbours: [(key: [UInt8], value: [UInt8])]
-    ) throws(HoldfastError) {
-        for pair in neighbours where hasRows && (try? Row.open(pair.value.span, key: pair.key, in: self)) == nil {
-            let isLonger = pair.key.count == key.count + 1 && pair.key.starts(with: key)
-            let isShorter = pair.key.count + 1 == key.count && key.starts(with: pair.key)
-            guard isLonger || isShorter || (try? Row.open(pair.value.span, key: key, in: self)) != nil else { continue }
-            throw HoldfastError(FormatError("a row's key is not the one that was written"), in: "A row of '\(name)'")
-        }
+    /// - Throws: `damaged` if its checksum is wrong.
+    func fields(of value: Span<UInt8>, key: [UInt8]) throws(HoldfastError) -> [UInt8] {
+        try format("A row of '\(name)'") { () throws(FormatError) in try Row.open(value, key: key, in: self) }
     }
 }
 

@@ -138,9 +138,7 @@ extension Transaction {
     private func verifyRow(before start: [UInt8], _ database: Database, _ table: Table) throws(HoldfastError) {
         let rows = try neighbours(of: start, in: database)
         guard let row = rows.first(where: { $0.key.precedes(start) }) else { return }
-        _ = try format("A row of '\(table.name)'") { () throws(FormatError) in
-            try Row.open(row.value.span, key: row.key, in: table)
-        }
+        _ = try table.fields(of: row.value.span, key: row.key)
     }
 
     /// Throws the error with which ``delete(_:in:)`` would refuse the pair after the first ones, whose keys are `front`.

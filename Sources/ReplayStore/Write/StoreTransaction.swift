@@ -125,9 +125,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
             try core.rows.verifyAbsence(of: key, in: table)
             return nil
         }
-        return try format("A row of '\(table.name)'") { () throws(FormatError) in
-            try Row.open(value.span, key: key, in: table)
-        }
+        return try table.fields(of: value.span, key: key)
     }
 
     /// Calls `body` with each pair from `start` on, until it returns false.
@@ -211,11 +209,6 @@ package struct StoreTransaction: RowReader, ~Copyable {
             return false
         }
         return isFirst
-    }
-
-    /// The verified fields of the failover machine's rows in the table `controller`, by key.
-    package func machineRows() throws(HoldfastError) -> [[UInt8]: [UInt8]] {
-        try rows(of: .controller, where: Key.isMachine)
     }
 
     // MARK: Regions
