@@ -5,38 +5,37 @@ internal import Zstd
 /// The dead letters of a selection that one transaction handles, in the order of their positions.
 struct ChosenLetters {
     /// The most dead letters in one transaction.
-    private static let countMax = 16_384
+    fileprivate static let countMax = 16_384
     /// A transaction takes no more dead letters once it has this many raw bytes.
-    private static let bytesMax = 64 << 20
+    fileprivate static let bytesMax = 64 << 20
 
-    private let region: RegionID
-    private let table: Table
-    private let selection: DeadLetterSelection
-    private let end: UInt64
-    private var bytes = 0
-    private(set) var rows: [(position: UInt64, row: DeadRow)] = []
+    fileprivate(set) var rows: [(position: UInt64, row: DeadRow)] = []
     /// Whether the selection has no dead letters after these.
-    private(set) var isLast = true
+    fileprivate(set) var isLast = true
+}
 
-    /// Begins without dead letters.
-    ///
-    /// `end`: Only dead letters before this position are taken.
-    init(_ region: RegionID, _ table: Table, _ selection: DeadLetterSelection, below end: UInt64) {
-        (self.region, self.table) = (region, table)
-        (self.selection, self.end) = (selection, end)
-    }
-
-    /// Takes the next dead letter, if it is selected; false when the scan can stop.
-    mutating func take(_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> Bool {
-        let (position, row) = try format("A dead letter of region '\(region)'") { () throws(FormatError) in
-            try DeadRow.read(key, value, in: table)
+extension RowReader where Self: ~Copyable {
+    /// The selected dead letters before the position `end`, as many as fit into one transaction.
+    func choose(
+        _ selection: DeadLetterSelection,
+        below end: UInt64,
+        of region: RegionID,
+        queue: UInt32
+    ) throws(HoldfastError) -> ChosenLetters {
+        var chosen = ChosenLetters()
+        var bytes = 0
+        try scan(.dead(queue)) { (key, value) throws(HoldfastError) in
+            let (position, row) = try format("A dead letter of region '\(region)'") { () throws(FormatError) in
+                try DeadRow.read(key, value, in: .dead(queue))
+            }
+            guard position < end else { return false }
+            guard selection.matches(position, row.entry.write) else { return true }
+            chosen.isLast = chosen.rows.count < ChosenLetters.countMax && bytes < ChosenLetters.bytesMax
+            if chosen.isLast { chosen.rows.append((position, row)) }
+            bytes += row.entry.write.rawBytes
+            return chosen.isLast
         }
-        guard position < end else { return false }
-        guard selection.matches(position, row.entry.write) else { return true }
-        isLast = rows.count < Self.countMax && bytes < Self.bytesMax
-        if isLast { rows.append((position, row)) }
-        bytes += row.entry.write.rawBytes
-        return isLast
+        return chosen
     }
 }
 
@@ -85,10 +84,7 @@ extension ReplayStore {
         while true {
             let (queue, chosen) = try await read { (view) throws(HoldfastError) in
                 guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-                let table = Table.dead(row.number)
-                var chosen = ChosenLetters(region, table, selection, below: end)
-                try view.scan(table) { (key, value) throws(HoldfastError) in try chosen.take(key, value) }
-                return (row.number, chosen)
+                return (row.number, try view.choose(selection, below: end, of: region, queue: row.number))
             }
             guard !chosen.rows.isEmpty else { return StoreTransaction.Settled(count: 0, isLast: true) }
             let retry = DeadLetterRetry(chosen, queue, codec, level: options.compressionLevel, now: now)

@@ -107,7 +107,7 @@ extension StoreTransaction {
     ) throws(HoldfastError) -> Settled {
         let queue = try queue(region)
         let table = Table.dead(queue.row.number)
-        let chosen = try choose(selection, below: end, of: queue)
+        let chosen = try choose(selection, below: end, of: region, queue: queue.row.number)
         guard !chosen.rows.isEmpty else { return Settled(count: 0, isLast: true) }
         var ranges = LostRanges()
         for letter in chosen.rows {
@@ -147,10 +147,7 @@ extension StoreTransaction {
         queue number: UInt32
     ) throws(HoldfastError) {
         try checkQueue(number, of: region)
-        let queue = try queue(region)
-        guard queue.row.headPosition == position, queue.row.attempts != attempts else { return }
-        queue.row.attempts = attempts
-        change(queue)
+        try changeRow(of: region) { if $0.headPosition == position { $0.attempts = attempts } }
     }
 
     // MARK: Retrying
@@ -166,23 +163,12 @@ extension StoreTransaction {
         now: Timestamp
     ) throws(HoldfastError) -> Settled {
         let queue = try queue(region)
-        let chosen = try choose(selection, below: end, of: queue)
+        let chosen = try choose(selection, below: end, of: region, queue: queue.row.number)
         guard !chosen.rows.isEmpty else { return Settled(count: 0, isLast: true) }
         let retry = DeadLetterRetry(chosen, queue.row.number, core.codec, level: 0, now: now)
         // The scan has just found these dead letters. If a search by key does not find one, the tree is out of order.
         guard let settled = try retryDead(region, retry) else { throw HoldfastError.unordered(.dead(queue.row.number)) }
         return settled
-    }
-
-    private func choose(
-        _ selection: DeadLetterSelection,
-        below end: UInt64,
-        of queue: QueueState
-    ) throws(HoldfastError) -> ChosenLetters {
-        let table = Table.dead(queue.row.number)
-        var chosen = ChosenLetters(queue.region, table, selection, below: end)
-        try scan(table) { (key, value) throws(HoldfastError) in try chosen.take(key, value) }
-        return chosen
     }
 
     /// Queues dead letters again; nil if some of them are gone, and then nothing changes.
