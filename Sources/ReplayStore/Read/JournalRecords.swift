@@ -15,9 +15,24 @@ package enum JournalRecords {
     ) throws(HoldfastError) -> (tail: Tail, last: UInt64) {
         var tail = Tail()
         var last = note.record
-        let end = try read(note, after: last, in: directory, besideWriter: besideWriter) {
-            for change in $1 { tail.apply(change) }
-            (last, tail.transaction) = ($0, $2)
+        guard let id = note.id else { return (tail, last) }
+        let end: JournalEnd
+        do {
+            end = try Journal.read(
+                in: directory,
+                id: JournalID(high: id.high, low: id.low),
+                after: note.record,
+                besideWriter: besideWriter
+            ) { number, _, content in
+                var changes: [RowChange] = []
+                let transaction = try RowChange.read(content.span) { changes.append($0) }
+                for change in changes { tail.apply(change) }
+                (last, tail.transaction) = (number, transaction)
+            }
+        } catch {
+            if case .system(let error)? = error as? JournalError { throw HoldfastError(error) }
+            if besideWriter, case .missing(let path)? = error as? JournalError { throw .removed(path) }
+            throw .journal("\(error)", in: directory)
         }
         switch end {
         case .clean: return (tail, last)
@@ -58,32 +73,6 @@ package enum JournalRecords {
             }
         }
         return (changes, losses)
-    }
-
-    private static func read(
-        _ note: JournalNote,
-        after number: UInt64,
-        in directory: String,
-        besideWriter: Bool,
-        _ body: (_ number: UInt64, _ changes: [RowChange], _ transaction: UInt64) -> Void
-    ) throws(HoldfastError) -> JournalEnd {
-        guard let id = note.id else { return .clean }
-        do {
-            return try Journal.read(
-                in: directory,
-                id: JournalID(high: id.high, low: id.low),
-                after: number,
-                besideWriter: besideWriter
-            ) { number, _, content in
-                var changes: [RowChange] = []
-                let transaction = try RowChange.read(content.span) { changes.append($0) }
-                body(number, changes, transaction)
-            }
-        } catch {
-            if case .system(let error)? = error as? JournalError { throw HoldfastError(error) }
-            if besideWriter, case .missing(let path)? = error as? JournalError { throw .removed(path) }
-            throw .journal("\(error)", in: directory)
-        }
     }
 }
 

@@ -240,13 +240,9 @@ package final class StoreReader {
         var lookBytes = StoreView.lookBytesMax
         while true {
             let (meta, tail) = try Self.newest(file, isComplete: isComplete, isLocked: isLocked, isLate: isLate)
-            let result: Result<Value, HoldfastError>
-            do throws(HoldfastError) {
+            let result = Result { () throws(HoldfastError) in
                 let snapshot = try pages { () throws(PageError) in try PageSnapshot(file, meta) }
-                let view = try StoreView.open(snapshot, with: tail, isComplete: isComplete, lookBytes: lookBytes)
-                result = .success(try body(view))
-            } catch {
-                result = .failure(error)
+                return try body(try StoreView.open(snapshot, with: tail, isComplete: isComplete, lookBytes: lookBytes))
             }
             // Apparent damage may also be a page that a writer has overwritten during the read.
             if try pages({ () throws(PageError) in try file.isCurrent(meta) }) { return try result.get() }

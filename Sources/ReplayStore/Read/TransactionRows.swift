@@ -78,19 +78,13 @@ final class TransactionRows {
 
     func count(_ table: Table) throws(HoldfastError) -> Int {
         guard let database = databases[table] else { return 0 }
-        do throws(LMDBError) {
-            return max(0, try lmdb.count(database))
-        } catch {
-            throw HoldfastError(error)
-        }
+        return try engine { () throws(LMDBError) in max(0, try lmdb.count(database)) }
     }
 
     func space() throws(HoldfastError) -> StoreView.Space {
-        do throws(LMDBError) {
+        try engine { () throws(LMDBError) in
             let bytes = UInt64(max(0, try lmdb.freePages())) * UInt64(try lmdb.pageSize())
             return StoreView.Space(lastTransaction: lmdb.number, freeBytes: bytes)
-        } catch {
-            throw HoldfastError(error)
         }
     }
 }

@@ -39,7 +39,7 @@ struct Checkpoint: ~Copyable {
                 throw .dropped(error)
             }
             guard checkpoint.lmdb.number == last + 1 else { throw .foreignWriter }
-            do throws(HoldfastError) { try checkpoint.write(tail) } catch { throw .dropped(error) }
+            do throws(LMDBError) { try checkpoint.write(tail) } catch { throw .dropped(HoldfastError(error)) }
             do throws(LMDBError) { return try checkpoint.commit() } catch { throw .commit(error) }
         }
     }
@@ -56,14 +56,8 @@ struct Checkpoint: ~Copyable {
     }
 
     /// Writes the rows that have changed.
-    private mutating func write(_ tail: Tail) throws(HoldfastError) {
-        do throws(LMDBError) {
-            for (table, changes) in tail.tables.sorted(by: { $0.table.name < $1.table.name }) {
-                try write(changes, table)
-            }
-        } catch {
-            throw HoldfastError(error)
-        }
+    private mutating func write(_ tail: Tail) throws(LMDBError) {
+        for (table, changes) in tail.tables.sorted(by: { $0.table.name < $1.table.name }) { try write(changes, table) }
     }
 
     private mutating func write(_ changes: Tail.Changes, _ table: Table) throws(LMDBError) {
