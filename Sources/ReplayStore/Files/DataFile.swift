@@ -39,9 +39,7 @@ package enum DataFile {
         }
         switch looked {
         case .success(let found): return found.pages
-        case .failure(let error):
-            guard error.system == nil else { throw HoldfastError(error) }
-            throw damaged(error.description, path)
+        case .failure(let error): throw refusal(error, path)
         }
     }
 
@@ -142,8 +140,7 @@ package enum DataFile {
             }
             if let finding { throw PageError(finding.what, page: finding.page) }
         } catch {
-            guard error.system == nil else { throw HoldfastError(error) }
-            throw damaged(error.description, file.file.path)
+            throw refusal(error, file.file.path)
         }
     }
 
@@ -158,11 +155,12 @@ package enum DataFile {
     /// How often the check is repeated when a writer changes the file during it.
     private static let proofsMax = 4
 
-    private static func damaged(_ what: String, _ path: String) -> HoldfastError {
-        HoldfastError(
+    private static func refusal(_ error: PageError, _ path: String) -> HoldfastError {
+        guard error.system == nil else { return HoldfastError(error) }
+        return HoldfastError(
             code: .damaged,
             message:
-                "The data file \(path) is damaged: \(what). Nothing was changed. Keep a copy of the directory. "
+                "The data file \(path) is damaged: \(error). Nothing was changed. Keep a copy of the directory. "
                 + "'holdfast recover STORE --to NEW' copies all readable data to a new store."
         ).because(.pages)
     }

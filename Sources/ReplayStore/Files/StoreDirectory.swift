@@ -74,12 +74,7 @@ package final class StoreDirectory: Sendable {
             let directory = try File(path, O_RDONLY | O_DIRECTORY)
             return (directory, try directory.identity())
         }
-        guard open.withLock({ $0.insert(identity).inserted }) else {
-            throw HoldfastError(
-                code: .alreadyOpen,
-                message: "This process has the store open already. Use that controller, or close it first."
-            ).at(path)
-        }
+        guard open.withLock({ $0.insert(identity).inserted }) else { throw alreadyOpen.at(path) }
         do throws(HoldfastError) {
             if let locks = StoreReservation.take(identity) {
                 return StoreDirectory(path: path, directory, identity, locks)
@@ -108,13 +103,13 @@ package final class StoreDirectory: Sendable {
     /// Refuses a directory that this process has open: LMDB loses its own lock when one process opens a file twice.
     static func checkNotOpenHere(_ path: String) throws(HoldfastError) {
         let identity = try system { () throws(SystemError) in try FileSystem.identity(of: path) }
-        guard !open.withLock({ $0.contains(identity) }) else {
-            throw HoldfastError(
-                code: .alreadyOpen,
-                message: "This process has the store open already. Use that controller, or close it first."
-            )
-        }
+        guard !open.withLock({ $0.contains(identity) }) else { throw alreadyOpen }
     }
+
+    private static let alreadyOpen = HoldfastError(
+        code: .alreadyOpen,
+        message: "This process has the store open already. Use that controller, or close it first."
+    )
 
     /// Whether the directory ever had a complete store.
     package var hadStore: Bool { held.withLock { $0.lock?.hadStore ?? false } }

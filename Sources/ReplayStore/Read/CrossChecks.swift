@@ -71,13 +71,12 @@ extension StoreView {
     }
 
     private static func contradiction(_ what: String, _ region: RegionID? = nil) -> HoldfastError {
-        var error = HoldfastError(
+        HoldfastError(
             code: .damaged,
             message:
                 "\(what): a page hides rows, or has the state of an earlier commit. Nothing was changed. Keep a copy "
-                + "of the directory. 'holdfast recover STORE --to NEW' copies all readable data to a new store."
+                + "of the directory. 'holdfast recover STORE --to NEW' copies all readable data to a new store.",
+            region: region
         )
-        error.region = region
-        return error
     }
 }

@@ -15,15 +15,14 @@ extension StoreView {
         for (region, row) in try regionRows() {
             try verifyDeadLetters(region, row)
             guard let beyond = try verifiedEnd(beyond: row) else { continue }
-            var error = HoldfastError(
+            throw HoldfastError(
                 code: .damaged,
                 message:
                     "Region '\(region)': its row says that the next position is \(row.nextPosition), but its queue has "
                     + "entries up to \(beyond). The last write of a page never reached the disk. Nothing was changed. "
-                    + "Keep a copy of the directory. 'holdfast recover STORE --to NEW' keeps those entries."
+                    + "Keep a copy of the directory. 'holdfast recover STORE --to NEW' keeps those entries.",
+                region: region
             )
-            error.region = region
-            throw error
         }
         let next = try historyState().next
         var beyond: UInt64?
