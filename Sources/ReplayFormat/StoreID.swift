@@ -30,10 +30,7 @@ public struct StoreID: Sendable, Hashable, CustomStringConvertible {
     /// The usual text form of a UUID, such as `6f0e8d2c-1b7a-4c2e-9d35-08b1c5a7f913`.
     public var description: String {
         let digits = Array(hexadecimal(high) + hexadecimal(low))
-        let ends = [8, 12, 16, 20, 32]
-        var parts: [String] = []
-        for (index, end) in ends.enumerated() { parts.append(String(digits[(index == 0 ? 0 : ends[index - 1])..<end])) }
-        return parts.joined(separator: "-")
+        return [0..<8, 8..<12, 12..<16, 16..<20, 20..<32].map { String(digits[$0]) }.joined(separator: "-")
     }
 }
 

@@ -101,12 +101,7 @@ public struct ReplayBatches: AsyncSequence, Sendable {
 
         /// The entries at the head of the queue; nil when it is empty.
         public mutating func next() async throws(HoldfastError) -> ReplayBatch? {
-            let claim: QueueClaim
-            if let held = self.claim {
-                claim = held
-            } else {
-                claim = try batches.store.claimQueue(batches.region)
-            }
+            let claim = if let held = self.claim { held } else { try batches.store.claimQueue(batches.region) }
             self.claim = claim
             let head = try await batches.store.readHead(
                 batches.region,

@@ -73,18 +73,16 @@ package enum MachineRows {
                 RegionSnapshot(region: region, role: status.role, state: status.state, lastSeen: status.lastSeen)
             )
         }
-        let decoded = try format("The controller's rows") { () throws(FormatError) in
+        var snapshot = try format("The controller's rows") { () throws(FormatError) in
             let (now, lastTick) = try ControllerRows.time(decoding: time.span)
             return FailoverMachine.Snapshot(
                 configuration: try ControllerRows.configuration(decoding: configuration.span),
                 epoch: try ControllerRows.number(decoding: epoch.span),
                 time: now,
                 lastTick: lastTick,
-                regions: []
+                regions: statuses
             )
         }
-        var snapshot = decoded
-        snapshot.regions = statuses
         if let fields = rows[leasesKey] {
             (snapshot.configuration.leaseMilliseconds, snapshot.leases) = try format("The row of the leases") {
                 () throws(FormatError) in try ControllerRows.leases(decoding: fields.span)

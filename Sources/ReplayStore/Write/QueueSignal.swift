@@ -82,19 +82,14 @@ package final class QueueSignal: Sendable {
     }
 
     /// Wakes all tasks, to check again.
-    package func wakeAll() {
-        let woken = state.withLock { state -> [CheckedContinuation<Void, Never>] in
-            state.wakes += 1
-            defer { state.waiters = [:] }
-            return state.waiters.values.map(\.continuation)
-        }
-        for continuation in woken { continuation.resume() }
-    }
+    package func wakeAll() { wakeAll { $0.wakes += 1 } }
 
     /// Wakes all tasks; later waits return at once.
-    package func end() {
+    package func end() { wakeAll { $0.isEnded = true } }
+
+    private func wakeAll(after change: (inout State) -> Void) {
         let woken = state.withLock { state -> [CheckedContinuation<Void, Never>] in
-            state.isEnded = true
+            change(&state)
             defer { state.waiters = [:] }
             return state.waiters.values.map(\.continuation)
         }

@@ -100,12 +100,8 @@ struct RepeatedWrites {
     /// A write of the call.
     private func write(at index: Int) -> OutstandingWrite {
         if let single = call.single.first { return single }
-        var (low, high) = (0, frameStarts.count - 1)
-        while low < high {
-            let middle = (low + high + 1) / 2
-            if frameStarts[middle] <= index { low = middle } else { high = middle - 1 }
-        }
-        return call.frames[low].entries.write(index - frameStarts[low])
+        let frame = frameStarts.partitionPoint { $0 > index } - 1
+        return call.frames[frame].entries.write(index - frameStarts[frame])
     }
 }
 
