@@ -30,8 +30,9 @@ public struct StoreOptions: Sendable {
     /// The size of each file of the journal; when one is full, a checkpoint starts.
     package var journalFileBytes = Self.journal.fileBytes
 
-    /// The defaults of both, which tests change with `HOLDFAST_JOURNAL=transactions:bytes`, also for the programs that
-    /// they start.
+    /// The defaults of the two options above.
+    ///
+    /// Tests change them with `HOLDFAST_JOURNAL=transactions:bytes`, which also reaches the programs that they start.
     private static let journal: (transactions: Int, fileBytes: Int) = {
         let numbers = System.variable("HOLDFAST_JOURNAL")?.split(separator: ":").compactMap { Int($0) } ?? []
         return numbers.count == 2 ? (numbers[0], numbers[1]) : (8, Journal.Limits().fileSizeBytes)

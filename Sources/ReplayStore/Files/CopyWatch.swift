@@ -35,7 +35,7 @@ struct CopyWatch {
     /// Forgets what this process itself has just done in the directory.
     func forget() { _ = events?.read() }
 
-    /// Stops to keep pages for a copy, since the disk is full; false if there is none.
+    /// Releases the pages that are kept for a copy, since the disk is full; false if none are kept.
     mutating func giveWay() -> Bool {
         defer { (pin, lastEnd) = (nil, 0) }
         return pin != nil

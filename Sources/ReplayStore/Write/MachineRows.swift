@@ -23,7 +23,9 @@ package enum MachineRows {
         }
     }
 
-    /// The key of the row that only a store with leases has, and a replica's store after its first closing.
+    /// The key of the row of the leases.
+    ///
+    /// A store has this row if it uses leases. A replica's store also has it after its first closing.
     package static let leasesKey = Key.controller(ControllerRows.Name.leases.rawValue)
 
     private static func storeLeases(
@@ -93,7 +95,7 @@ package enum MachineRows {
 
     /// The rows in which `snapshot` differs from `stored`, as keys and fields; all rows when `stored` is nil.
     ///
-    /// That of the leases is not among them.
+    /// The row of the leases is not among them.
     package static func rows(
         _ snapshot: FailoverMachine.Snapshot,
         over stored: FailoverMachine.Snapshot? = nil

@@ -35,7 +35,8 @@ package final class QueueState {
     /// Whether this queue was removed; the region may have a new one.
     var isRemoved = false
 
-    // // State of the running transaction:
+    // MARK: The running transaction
+
     /// Single writes that are not in a frame yet; none are left when the transaction commits.
     var singles = Singles()
     /// Whether the transaction uses the queue.

@@ -58,7 +58,7 @@ struct RepeatedWrites {
     /// The first identity that has no match yet.
     var firstOpen: WriteIdentity? { writes.first { $0.match == nil }?.identity }
 
-    // // MARK: Comparing
+    // MARK: Comparing
 
     /// Compares the writes with a block's entries from the position `head` on, and returns the position of the last
     /// match.
