@@ -97,9 +97,9 @@ MUTANTS = [
     ("demoteAndPromote: the old primary keeps its role", PROMOTION, "<<regions[old].role = .demotedPrimary>>", None),
     ("demoteAndPromote: the old primary is a secondary", PROMOTION, "<<regions[old].role = .demotedPrimary>>", "regions[old].role = .secondary"),
     ("demoteAndPromote: the old primary does not fail", PROMOTION, "<<regions[old].state = .failed>>", None),
-    ("demoteAndPromote: does not tell what waits (D12)", PROMOTION, "let summary = <<pending[promoted] ?? .empty>>", "QueueSummary.empty"),
-    ("epochs wrap around", PROMOTION, "guard <<!overflow>> else { throw .invariantViolated", "true"),
-    ("promotion: no new epoch (D8)", PROMOTION, "<<epoch = next>>", None),
+    ("demoteAndPromote: does not tell what waits (D12)", PROMOTION, "let queue = <<pending[promoted] ?? .empty>>", "QueueSummary.empty"),
+    ("epochs wrap around", PROMOTION, "guard <<epoch < .max>> else { throw .invariantViolated", "true"),
+    ("promotion: no new epoch (D8)", PROMOTION, "<<epoch += 1>>", None),
     ("promotion: last-seen stays (D14)", PROMOTION, "<<regions[index].lastSeen = time>>", None),
     ("promotion: a recovering region stays recovering", PROMOTION, "<<regions[index].state = .healthy>>", None),
     ("promotion: the role stays", PROMOTION, "<<regions[index].role = .promotedSecondary>>", None),
@@ -196,8 +196,8 @@ MUTANTS = [
     ("configuration: detectorPauseAfter too short", CONFIGURATION, "guard <<pause >= 1>>,", "true"),
     ("configuration: detectorPauseAfter too long", CONFIGURATION, ", <<pause <= Self.silenceMillisecondsMax>> else", "true"),
     # Plain values
-    ("name: an empty one", REGION, "return <<length > 0>>", "true"),
-    ("name: a long one", REGION, "guard <<length <= lengthMax>>,", "true"),
+    ("name: an empty one", REGION, "(<<1>>...lengthMax).contains", "0"),
+    ("name: a long one", REGION, "...<<lengthMax>>).contains", "Int.max"),
     ("name: any bytes", REGION, "bytes.allSatisfy(<<isNameByte>>)", "{ _ in true }"),
     ("name: any text from outside", REGION, "guard <<Self.isName(name.utf8)>> else", "true"),
     ("name: any bytes from outside", REGION, "guard <<Self.isName(utf8)>> else", "true"),
@@ -212,7 +212,7 @@ SWITCH = """
 import Glibc
 
 /// Which guard is off; 0 is none.
-let mutant: Int = getenv("HOLDFAST_MUTANT").flatMap { Int(String(cString: $0)) } ?? 0
+@usableFromInline let mutant: Int = getenv("HOLDFAST_MUTANT").flatMap { Int(String(cString: $0)) } ?? 0
 """
 
 MANIFEST = """// swift-tools-version: 6.3
