@@ -133,6 +133,9 @@ struct SmallBlocks {
     /// The most bytes of a small block before compression: larger ones are compressed alone.
     private static let bytesMax = 1 << 10
 
+    /// Whether any blocks were not taken yet.
+    var hasMore: Bool { taken < blocks.count }
+
     static func isSmall(_ header: BlockHeader) -> Bool {
         header.skipped == nil && header.frameEntries <= entriesMax && header.contentLength <= bytesMax
     }
@@ -198,7 +201,6 @@ extension StoreTransaction {
     func noteSmallBlock(_ header: BlockHeader, _ entries: consuming SmallBlocks.Entries, in queue: QueueState) {
         guard SmallBlocks.isSmall(header), !core.isReplicated else { return }
         queue.smallBlocks.add(header, entries, chainAfter: queue.row.chain)
-        core.hasSmallBlocks = true
     }
 
     /// Merges one group of small blocks that are not in the data file yet; false if there is none.
@@ -237,7 +239,9 @@ extension StoreTransaction {
 
 extension StoreCore {
     /// Whether the next transactions merge blocks, since a checkpoint is due.
-    var isMergeDue: Bool { hasSmallBlocks && running == nil && journal.needsCheckpoint }
+    var isMergeDue: Bool {
+        !hasMerged && running == nil && journal.needsCheckpoint && queues.values.contains { $0.smallBlocks.hasMore }
+    }
 
     /// Merges all small blocks that are not in the data file yet.
     func mergeAll() throws(HoldfastError) {
@@ -248,7 +252,7 @@ extension StoreCore {
 
     /// Forgets the small blocks, since a checkpoint writes them to the data file.
     func forgetSmallBlocks() {
-        hasSmallBlocks = false
+        hasMerged = false
         for queue in queues.values { queue.smallBlocks.removeAll() }
     }
 }
