@@ -241,10 +241,12 @@ import TextFormats
         var bytes = Data()
         var json = Tool.Outcome?.none
         var pages: Int { json?.output.components(separatedBy: #""code":"page."#).count ?? 0 }
-        // Chance decides where the branch pages are. So try stores until the part that is left has some.
-        for _ in 0..<30 where pages <= 30 {
+        // The place of the branch pages depends on the size and on chance. So try stores until the part that is left has
+        // some.
+        for count in 100..<130 where pages <= 30 {
             store = try ToolStore()
-            try store.run("append", "--region", "eu", "--batch", "1", input: LiveDumpTests.lines(1...100, bytes: 6000))
+            let lines = LiveDumpTests.lines(1...count, bytes: 6000)
+            try store.run("append", "--region", "eu", "--batch", "1", input: lines)
             bytes = try Data(contentsOf: URL(fileURLWithPath: store.path + "/data.mdb"))
             for tenths in 2...8 where pages <= 30 {
                 let rest = bytes.prefix(bytes.count / 4096 * tenths / 10 * 4096)
