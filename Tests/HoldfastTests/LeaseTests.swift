@@ -89,7 +89,7 @@ import Testing
         } else {
             task.cancel()
         }
-        #expect(await code { try await task.value } != nil)
+        #expect(await code { try await task.value } == (cause == "late" ? .illegalTransition : .cancelled))
         let controller =
             cause == "crash"
             ? try await RegionFailoverController.open(at: copy, options: .small) : deployment.controller

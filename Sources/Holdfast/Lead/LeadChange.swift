@@ -229,9 +229,12 @@ package struct LeadChange {
 
     private func late(_ region: RegionID, _ within: Int64) -> HoldfastError {
         guard let progress = told?.progress else { preconditionFailure("a wait has told no progress") }
-        let isOfPrimary = progress.stage == .oldPrimary
-        let advice =
-            isOfPrimary ? "Check that its LeadKeeper runs, or use a failover." : "Check its replay, or allow more time."
+        let (isOfPrimary, advice) =
+            switch progress.stage {
+            case .leases: (true, "This process stood still beyond the deadline. Try again, or allow more time.")
+            case .oldPrimary: (true, "Check that its LeadKeeper runs, or use a failover.")
+            case .catchingUp, .target: (false, "Check its replay, or allow more time.")
+            }
         var error = HoldfastError(
             code: isOfPrimary ? .illegalTransition : .replayPending,
             message:
