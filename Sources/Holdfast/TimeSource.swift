@@ -70,12 +70,13 @@ public struct SystemTime: TimeSource {
     public var bootIdentity: String? {
         guard let boot = Self.lines("/proc/sys/kernel/random/boot_id").first, !boot.isEmpty else { return nil }
         let offset = Self.lines("/proc/self/timens_offsets").first { $0.hasPrefix("boottime") } ?? ""
-        let numbers = offset.split(separator: " ").dropFirst()
+        let numbers = offset.utf8.split(separator: UInt8(ascii: " ")).dropFirst().map(Substring.init)
         return ([boot] + (numbers.allSatisfy { $0 == "0" } ? [] : numbers)).joined(separator: " ")
     }
 
     private static func lines(_ path: String) -> [Substring] {
-        String(decoding: (try? File(path, 0).read(atMost: 256)) ?? [], as: UTF8.self).split(separator: "\n")
+        let text = String(decoding: (try? File(path, 0).read(atMost: 256)) ?? [], as: UTF8.self)
+        return text.utf8.split(separator: UInt8(ascii: "\n")).map(Substring.init)
     }
 }
 

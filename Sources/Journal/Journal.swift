@@ -241,8 +241,10 @@ package struct Journal: ~Copyable, Sendable {
 
     /// Removes all files of a journal, and returns when they are gone from the disk.
     ///
-    /// Call it only once the data file has all of its records.
+    /// Call it only once the data file has all of its records, and only as the store's writer: it lists the directory.
     package static func removeFiles(in directory: String) throws(JournalError) {
+        // Most openings find no files, and one listing is faster than a look for each name.
+        if let names = try? FileSystem.names(in: directory), !names.contains(where: JournalDirectory.isOwn) { return }
         try system { () throws(SystemError) in
             let paths = indexes(in: directory).map { JournalDirectory.path($0, in: directory) }
             let all = paths + [JournalDirectory.newPath(in: directory)].filter(FileSystem.exists)

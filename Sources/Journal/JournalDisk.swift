@@ -35,6 +35,9 @@ struct JournalDirectory: JournalDisk {
     static func path(_ index: Int, in directory: String) -> String { "\(directory)/\(prefix)\(index)" }
 
     private static let prefix = "journal."
+
+    static func isOwn(_ name: String) -> Bool { name.hasPrefix(prefix) }
+
     /// The path of a file during its creation.
     static func newPath(in directory: String) -> String { "\(directory)/\(prefix)new" }
 

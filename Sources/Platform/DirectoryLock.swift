@@ -34,7 +34,7 @@ package final class DirectoryLock: Sendable {
     /// `before`: The previous text of the file; shared locks do not read it.
     private init(_ lock: FileLock, before: String = storeLine + closedLine, isNew: Bool = false) {
         self.lock = lock
-        hadStore = before.contains(Self.storeLine)
+        hadStore = Self.hasStoreLine(before)
         saysClosed = before.hasSuffix(Self.closedLine)
         wasClosed = saysClosed || before.isEmpty
         self.isNew = isNew
@@ -58,7 +58,7 @@ package final class DirectoryLock: Sendable {
         let file = lock.file
         let before = String(decoding: try file.read(atMost: 1024, at: 0), as: UTF8.self)
         // The text is only informative, so ignore errors: on a full disk, the old text remains.
-        let text = Array((ownerLine() + (before.contains(storeLine) ? storeLine : "")).utf8)
+        let text = Array((ownerLine() + (hasStoreLine(before) ? storeLine : "")).utf8)
         try? file.write(text)
         try? file.truncate(to: Int64(text.count))
         return .held(DirectoryLock(lock, before: before, isNew: isNew))
@@ -93,7 +93,13 @@ package final class DirectoryLock: Sendable {
     /// Whether `directory` once had a complete store, according to its LOCK file; this takes no lock.
     package static func hadStore(in directory: String) -> Bool {
         let text = try? File(regular: directory + "/LOCK", O_RDONLY | O_NOFOLLOW).read(atMost: 1024, at: 0)
-        return String(decoding: text ?? [], as: UTF8.self).contains(storeLine)
+        return hasStoreLine(String(decoding: text ?? [], as: UTF8.self))
+    }
+
+    /// Searches bytes, since a search by characters takes longer than locking the file.
+    private static func hasStoreLine(_ text: String) -> Bool {
+        let (bytes, line) = (Array(text.utf8), Array(storeLine.utf8))
+        return bytes.indices.contains { bytes[$0...].starts(with: line) }
     }
 
     /// Records that the directory has a complete store.
@@ -152,7 +158,7 @@ package final class DirectoryLock: Sendable {
         // machine.
         let process = (try? File("/proc/self/stat", O_RDONLY).read(atMost: 4096)) ?? []
         let afterName = process.lastIndex(of: UInt8(ascii: ")")).map { process[($0 + 1)...] } ?? []
-        let fields = afterName.split(separator: UInt8(ascii: " "))
+        let fields = afterName.split(separator: UInt8(ascii: " "), maxSplits: 20)
         let start = fields.count > 19 ? String(decoding: fields[19], as: UTF8.self) : "unknown"
         let boot = firstLine("/proc/sys/kernel/random/boot_id")
         let host = firstLine("/proc/sys/kernel/hostname")

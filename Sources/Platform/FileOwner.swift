@@ -37,6 +37,12 @@ struct FileOwner {
     ///
     /// A link in its place is not followed. Wrong permissions would let others send commands, so they are an error.
     func take(socket path: String) throws(SystemError) {
+        // Usually the socket has all three already, and a look costs less than the changes.
+        if let has = try? FileSystem.status(of: path), has.st_mode == S_IFSOCK | (mode ?? 0o600),
+            (has.st_uid, has.st_gid) == (user, group)
+        {
+            return
+        }
         let isGroup = unsafe lchown(path, user, group) == 0 || lchown(path, uid_t.max, group) == 0
         let mode = (mode ?? 0o600) & (isGroup ? 0o777 : 0o707)
         guard unsafe fchmodat(AT_FDCWD, path, mode, AT_SYMLINK_NOFOLLOW) == 0 else {

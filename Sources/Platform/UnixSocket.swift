@@ -36,6 +36,8 @@ private import Glibc
     package convenience init(listeningAt path: String, beside data: String) throws(SystemError) {
         let owner = try FileOwner(ofFilesBeside: data)
         try self.init(path)
+        // The file gets these permissions, less those of the process's mask.
+        _ = fchmod(file.descriptor, 0o600)
         try unsafe withAddress("bind") { unsafe bind($0, $1, $2) }
         do throws(SystemError) {
             // Nobody can connect before `listen`, so the first permissions do no harm.

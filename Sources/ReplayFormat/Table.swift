@@ -45,7 +45,7 @@ package enum Table: Sendable, Hashable {
             self = table
             return
         }
-        let parts = name.split(separator: "/", omittingEmptySubsequences: false)
+        let parts = name.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false).map(Substring.init)
         guard parts.count == 2, let number = UInt32(parts[1]), String(number) == parts[1] else { return nil }
         switch parts[0] {
         case "queue": self = .queue(number)
