@@ -21,15 +21,17 @@ package enum DataFile {
     /// - Throws: `notFound` if the file is missing or its creation was interrupted; `damaged` if a meta page is invalid
     ///   or the file is too short.
     @discardableResult
-    package static func inspect(_ path: String) throws(HoldfastError) -> PageFile {
+    package static func inspect(_ path: String) throws(HoldfastError) -> PageFile { try inspectNewest(path).pages }
+
+    private static func inspectNewest(_ path: String) throws(HoldfastError) -> (pages: PageFile, newest: Meta) {
         let file = try open(path)
         let looked = Result { () throws(PageError) in
             let pages = try PageFile(file)
             let newest = try pages.newestMeta()
             try pages.checkPages(of: newest)
-            return (pages: pages, transaction: newest.transaction)
+            return (pages: pages, newest: newest)
         }
-        if case .success(let found) = looked, found.transaction > 0 { return found.pages }
+        if case .success(let found) = looked, found.newest.transaction > 0 { return found }
         guard try !isUnmade(file) else {
             throw HoldfastError(
                 code: .notFound,
@@ -38,7 +40,7 @@ package enum DataFile {
             )
         }
         switch looked {
-        case .success(let found): return found.pages
+        case .success(let found): return found
         case .failure(let error): throw refusal(error, path)
         }
     }
@@ -121,9 +123,9 @@ package enum DataFile {
     ///
     /// - Throws: `damaged`.
     package static func verify(_ path: String, _ depth: PageWalk.Depth) throws(HoldfastError) {
-        let file = try inspect(path)
-        for _ in 0..<proofsMax {
-            let meta = try pages { () throws(PageError) in try file.newestMeta() }
+        let (file, newest) = try inspectNewest(path)
+        for attempt in 0..<proofsMax {
+            let meta = attempt == 0 ? newest : try pages { () throws(PageError) in try file.newestMeta() }
             let finding = Result { () throws(HoldfastError) in try verify(file, meta, depth) }
             // Apparent damage may be a page that a writer has overwritten during the check.
             if try pages({ () throws(PageError) in try file.isCurrent(meta) }) { return try finding.get() }
