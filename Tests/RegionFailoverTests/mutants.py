@@ -278,9 +278,9 @@ def make_package(root):
         (sources / file).write_text(mutated(file, places))
     invariants = sources / INVARIANTS
     text = invariants.read_text()
-    if text.count("        assert(\n") != 1:
+    if text.count("        assert(") != 1:
         fail(f"{INVARIANTS} has not exactly one assertion to switch off")
-    invariants.write_text(text.replace("        assert(\n", "        if mutant >= 0 { return }\n        assert(\n"))
+    invariants.write_text(text.replace("        assert(", "        if mutant >= 0 { return }\n        assert("))
     (sources / "Mutant.swift").write_text(SWITCH)
     (root / "Package.swift").write_text(MANIFEST)
 
