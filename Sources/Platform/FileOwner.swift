@@ -37,8 +37,8 @@ struct FileOwner {
     ///
     /// A link in its place is not followed. Wrong permissions would let others send commands, so they are an error.
     func take(socket path: String) throws(SystemError) {
-        // Usually the socket has all three already, and a look costs less than the changes.
-        if let has = try? FileSystem.status(of: path), has.st_mode == S_IFSOCK | (mode ?? 0o600),
+        // The owner, group and permissions are usually right already. To check them is faster than to set them.
+        if let has = FileSystem.entry(path), has.st_mode == S_IFSOCK | (mode ?? 0o600),
             (has.st_uid, has.st_gid) == (user, group)
         {
             return

@@ -53,12 +53,14 @@ package enum FileSystem {
     package static func isSocket(_ path: String) -> Bool { entryType(path) == S_IFSOCK }
 
     /// Whether anything is at `path`, including a dangling symbolic link.
-    package static func exists(_ path: String) -> Bool { entryType(path) != nil }
+    package static func exists(_ path: String) -> Bool { entry(path) != nil }
 
-    /// The type of `path` itself, without following a link; nil if the system does not find it.
-    private static func entryType(_ path: String) -> mode_t? {
+    private static func entryType(_ path: String) -> mode_t? { entry(path).map { $0.st_mode & S_IFMT } }
+
+    /// The status of the entry at `path`, without following a link; nil if there is none.
+    static func entry(_ path: String) -> stat? {
         var status = stat()
-        return unsafe lstat(path, &status) == 0 ? status.st_mode & S_IFMT : nil
+        return unsafe lstat(path, &status) == 0 ? status : nil
     }
 
     /// Whether a directory is at `path`.
