@@ -21,8 +21,8 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
         var rest = text[...]
         for scheme in ["http://", "https://"] where rest.hasPrefix(scheme) {
             guard (scheme == "https://") == isEncrypted else {
-                throw .configuration(
-                    "endpoints",
+                throw .invalid(
+                    field: "endpoints",
                     "Endpoint '\(text)' is \(isEncrypted ? "not " : "")encrypted, but the configuration has "
                         + "\(isEncrypted ? "" : "no ")TLS. Make both say the same."
                 )
@@ -31,7 +31,7 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
         }
         while rest.last == "/" { rest = rest.dropLast() }
         guard let colon = rest.lastIndex(of: ":"), let port = UInt16(rest[rest.index(after: colon)...]), port > 0 else {
-            throw .configuration("endpoints", "Endpoint '\(text)' has no port. Write it as HOST:PORT.")
+            throw .invalid(field: "endpoints", "Endpoint '\(text)' has no port. Write it as HOST:PORT.")
         }
         var host = rest[..<colon]
         if host.first == "[", host.last == "]" {
@@ -42,7 +42,7 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
         }
         let isPlain = kind == .ipv6 || host.utf8.allSatisfy(Self.isOfName)
         guard !host.isEmpty, host.utf8.count <= 255, isPlain else {
-            throw .configuration("endpoints", "Endpoint '\(text)' has no valid host. Write it as HOST:PORT.")
+            throw .invalid(field: "endpoints", "Endpoint '\(text)' has no valid host. Write it as HOST:PORT.")
         }
         self.host = String(host)
         self.port = Int(port)
@@ -61,15 +61,6 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
             true
         default: false
         }
-    }
-}
-
-extension HoldfastError {
-    /// The error for an invalid field of the configuration.
-    static func configuration(_ field: String, _ message: String) -> Self {
-        var error = Self(code: .invalidConfiguration, message: message)
-        error.field = field
-        return error
     }
 }
 #endif

@@ -6,25 +6,25 @@ extension EtcdConfiguration {
     /// Throws `invalidConfiguration` if a value is outside its limits.
     func check() throws(HoldfastError) {
         guard (1...64).contains(endpoints.count) else {
-            throw .configuration("endpoints", "There are \(endpoints.count) endpoints; give 1 to 64.")
+            throw .invalid(field: "endpoints", "There are \(endpoints.count) endpoints; give 1 to 64.")
         }
         guard (1...255).contains(prefix.utf8.count) else {
-            throw .configuration("prefix", "The prefix has \(prefix.utf8.count) bytes; give it 1 to 255.")
+            throw .invalid(field: "prefix", "The prefix has \(prefix.utf8.count) bytes; give it 1 to 255.")
         }
         guard (.milliseconds(10) ... .seconds(60)).contains(attemptTimeout) else {
-            throw .configuration("attemptTimeout", "An attempt may take \(attemptTimeout); give 10 ms to 1 minute.")
+            throw .invalid(field: "attemptTimeout", "An attempt may take \(attemptTimeout); give 10 ms to 1 minute.")
         }
         guard (.milliseconds(10) ... .seconds(600)).contains(callTimeout) else {
-            throw .configuration("callTimeout", "The time for a call is \(callTimeout); give 10 ms to 10 minutes.")
+            throw .invalid(field: "callTimeout", "The time for a call is \(callTimeout); give 10 ms to 10 minutes.")
         }
         guard (2...600).contains(leaseSeconds) else {
-            throw .configuration("leaseSeconds", "The lease is \(leaseSeconds) s; give 2 to 600.")
+            throw .invalid(field: "leaseSeconds", "The lease is \(leaseSeconds) s; give 2 to 600.")
         }
         guard (1...65_536).contains(requestsMax) else {
-            throw .configuration("requestsMax", "At most \(requestsMax) requests may wait; give 1 to 65,536.")
+            throw .invalid(field: "requestsMax", "At most \(requestsMax) requests may wait; give 1 to 65,536.")
         }
         guard (tls?.certificatePath == nil) == (tls?.privateKeyPath == nil) else {
-            throw .configuration("tls", "A certificate and its private key go together; give both or neither.")
+            throw .invalid(field: "tls", "A certificate and its private key go together; give both or neither.")
         }
     }
 
@@ -46,7 +46,7 @@ extension EtcdConfiguration {
                 transportSecurity: security
             )
         } catch {
-            throw .configuration("tls", "The TLS files cannot be used: \(error). Check their paths and contents.")
+            throw .invalid(field: "tls", "The TLS files cannot be used: \(error). Check their paths and contents.")
         }
         return security
     }

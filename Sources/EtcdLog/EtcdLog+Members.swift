@@ -73,7 +73,7 @@ extension EtcdLog {
 
     static func checked(_ name: String) throws(HoldfastError) -> String {
         guard (1...63).contains(name.utf8.count), name.utf8.allSatisfy(Endpoint.isOfName) else {
-            throw .configuration("member", "'\(name)' is not a valid member name: use 1 to 63 of A-Z a-z 0-9 . _ -.")
+            throw .invalid(field: "member", "'\(name)' is not a valid member name: use 1 to 63 of A-Z a-z 0-9 . _ -.")
         }
         return name
     }

@@ -31,6 +31,15 @@ package func engine<Result: ~Copyable>(_ body: () throws(LMDBError) -> Result) t
     }
 }
 
+/// Runs calls of the failover machine, and converts their error.
+package func deciding<Result>(_ body: () throws(FailoverError) -> Result) throws(HoldfastError) -> Result {
+    do throws(FailoverError) {
+        return try body()
+    } catch {
+        throw HoldfastError(error)
+    }
+}
+
 /// Decodes bytes of the on-disk format, and converts the error.
 ///
 /// `what`: What the bytes are, for the message.
@@ -46,6 +55,13 @@ package func format<Result>(
 }
 
 extension HoldfastError {
+    /// The error for an invalid argument or setting.
+    package static func invalid(field: String, _ message: String) -> Self {
+        var error = Self(code: .invalidConfiguration, message: message)
+        error.field = field
+        return error
+    }
+
     /// Converts an error of the failover machine.
     package init(_ error: FailoverError) {
         let code: Code =

@@ -66,13 +66,10 @@ extension QueueLimits {
     package static func checkShares(_ all: [RegionID: QueueLimits]) throws(HoldfastError) {
         let sum = all.values.reduce(0) { $0 + Int($1.sharePercent ?? 0) }
         guard sum > 100 else { return }
-        var error = HoldfastError(
-            code: .invalidConfiguration,
-            message: "The shares of all regions together would be \(sum) %, which is \(sum - 100) % too much. Nothing "
-                + "changed."
+        throw .invalid(
+            field: "sharePercent",
+            "The shares of all regions together would be \(sum) %, which is \(sum - 100) % too much. Nothing changed."
         )
-        error.field = "sharePercent"
-        throw error
     }
 }
 

@@ -140,12 +140,7 @@ package final class AppendCall: Sendable {
     /// Refuses a call that names no region, or one of them twice.
     package static func checkRegions(_ regions: [RegionID]) throws(HoldfastError) {
         guard regions.count != 1, regions.isEmpty || Set(regions).count != regions.count else { return }
-        var error = HoldfastError(
-            code: .invalidConfiguration,
-            message: "Name at least one region, and none of them twice. Nothing was queued."
-        )
-        error.field = "regions"
-        throw error
+        throw .invalid(field: "regions", "Name at least one region, and none of them twice. Nothing was queued.")
     }
 
     /// Refuses writes that no queue would accept, before they are compressed or sent.
