@@ -51,7 +51,9 @@ final class RegionReplay: Sendable {
         var acceptsOthers = false
         /// The highest position that was ever sent.
         var sentThrough: UInt64 = 0
-        /// The keys of the dead letters, for the policy `parkKey`, and the counters when they were read; nil before that.
+        /// The keys of the dead letters, which the policy `parkKey` needs; nil until they are read.
+        ///
+        /// They are read again when the queue's counters differ from `counters`.
         var parked: (counters: [UInt64], keys: Set<[UInt8]>)?
         /// The refusals in a row up to the last parked entry; nil if they must be read from the store.
         var refusals: Refusals?

@@ -199,7 +199,7 @@ struct JSONScanner: ~Escapable {
 
     // MARK: Numbers
 
-    /// Whether a digit comes next, with or without a minus sign.
+    /// Whether a number begins here: a digit, or a minus sign and a digit.
     var isAtNumber: Bool {
         let place = next == UInt8(ascii: "-") ? index + 1 : index
         return place < bytes.count && (0x30...0x39).contains(bytes[place])

@@ -143,7 +143,9 @@ extension Replica {
         try await send(command.kind, command.encoded(), id, respondedBelow, leadership)
     }
 
-    /// Opens a session; a leader's session gets a nonce by which later leaders recognize it.
+    /// Opens a session.
+    ///
+    /// A leader's session gets its nonce from a reserved range, so that later leaders can find and end it.
     package func openSession(ofLeader isOfLeader: Bool = false) async throws(HoldfastError) -> SessionID {
         let nonces = SessionID.leaderNonces
         let nonce = isOfLeader ? UInt64.random(in: nonces) : UInt64.random(in: 1..<nonces.lowerBound)

@@ -35,7 +35,7 @@ struct CopyWatch {
     /// Forgets what this process itself has just done in the directory.
     func forget() { _ = events?.read() }
 
-    /// Releases the pages that are kept for a copy, since the disk is full; false if none are kept.
+    /// Lets LMDB reuse the pages that a running copy needs; call it on a full disk. Returns false if there are none.
     mutating func giveWay() -> Bool {
         defer { (pin, lastEnd) = (nil, 0) }
         return pin != nil

@@ -63,7 +63,8 @@ final class StoreAccess: StoreReading {
     func head(of region: RegionID, entriesMax: Int, bytesMax: Int, interrupts: Bool = false) async throws(HoldfastError)
         -> ReplayStore.Head
     {
-        // This client gets no entries during another's drain. The wait keeps it from asking in a tight loop.
+        // While another client drains the queue, the service answers without entries. It waits first, so that this
+        // client does not ask in a tight loop.
         let members: Members = [
             "region": region, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
             "waitMs": interrupts || isOwn || entriesMax == 0 ? 0 : 100,

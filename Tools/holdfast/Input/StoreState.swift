@@ -42,7 +42,7 @@ extension StoreReader {
         try look { (view) throws(HoldfastError) in try view.regionRows().map(\.0) }
     }
 
-    /// Reads a region's row, and what `body` needs from the same commit; refuses an unknown region.
+    /// Calls `body` with a view of the store and the region's row in it; throws if the region is unknown.
     func look<Value>(
         at region: RegionID,
         _ body: (borrowing StoreView, RegionRow) throws(HoldfastError) -> Value
