@@ -35,7 +35,9 @@ struct CopyWatch {
     /// Forgets what this process itself has just done in the directory.
     func forget() { _ = events?.read() }
 
-    /// Lets LMDB reuse the pages that a running copy needs; call it on a full disk. Returns false if there are none.
+    /// Lets LMDB reuse the pages that a running copy needs; false if there are none.
+    ///
+    /// Call it when the disk is full.
     mutating func giveWay() -> Bool {
         defer { (pin, lastEnd) = (nil, 0) }
         return pin != nil
