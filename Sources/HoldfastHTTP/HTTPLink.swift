@@ -1,17 +1,14 @@
+private import Curl
 public import Foundation
 public import Holdfast
 private import Platform
-
-#if canImport(FoundationNetworking)
-private import FoundationNetworking
-#endif
 
 /// Reaches the controller of a `RegionService` over HTTP: each message is a `POST`.
 ///
 /// Your route in the region with the store gives the body to `RegionService.answer`, and returns the result with status
 /// 200. `holdfast-node` has that route as `/link`. The proxies are those of the environment, as for ``HTTPSink``.
 public final class HTTPLink: ControllerLink {
-    private static let silenceSecondsMax: TimeInterval = 10
+    private static let silenceSecondsMax: UInt64 = 10
 
     private let urls: [URL]
     private let headers: [String: String]
@@ -40,14 +37,17 @@ public final class HTTPLink: ControllerLink {
     }
 
     private func post(_ message: [UInt8], to url: URL) async throws -> [UInt8] {
-        var request = try URLRequest("POST", url, type: "text/plain", headers)
-        (request.httpBody, request.timeoutInterval) = (Data(message), Self.silenceSecondsMax)
-        switch await HTTPClient.send(request, textBytesMax: HTTPClient.answerBytesMax) {
-        case .answered(let answer) where answer.status == 200 && !answer.isBroken: return Array(answer.text.utf8)
-        case .answered(let answer):
-            throw RegionUnavailable("\(url.shown) answered \(answer.status): \(answer.text.prefix(500))")
-        case .failed(let reason, let isSent):
-            throw RegionUnavailable("\(url.shown) gave no answer: \(reason)", isUnreachable: !isSent)
+        var request = try CurlRequest("POST", url, type: "text/plain", headers, body: message)
+        request.silenceSecondsMax = Self.silenceSecondsMax
+        let answer: CurlAnswer
+        do {
+            answer = try await CurlClient.send(request)
+        } catch {
+            throw RegionUnavailable("\(url.shown) gave no answer: \(error.reason)", isUnreachable: !error.isSent)
         }
+        guard answer.status == 200, !answer.isBroken else {
+            throw RegionUnavailable("\(url.shown) answered \(answer.status): \(answer.excerpt)")
+        }
+        return Array(answer.text().utf8)
     }
 }

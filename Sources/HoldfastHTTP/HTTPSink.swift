@@ -1,10 +1,7 @@
+internal import Curl
 public import Foundation
 public import Holdfast
 package import TextFormats
-
-#if canImport(FoundationNetworking)
-private import FoundationNetworking
-#endif
 
 /// Sends the queue of a region over HTTP: each batch is a `POST`, and is delivered once the answer is 2xx.
 ///
@@ -52,6 +49,8 @@ private import FoundationNetworking
 /// passwords are never used. The proxies are those of the environment, as for `curl`: `http_proxy`, `https_proxy`,
 /// `no_proxy`.
 public struct HTTPSink: ReplayTarget {
+    private static let probeSecondsMax: UInt64 = 10
+
     /// Where batches are posted: an `http` or `https` address.
     public var url: URL
     /// More headers, such as `Authorization`; they are never logged.
@@ -95,17 +94,17 @@ public struct HTTPSink: ReplayTarget {
     /// - Throws: ``RegionUnavailable`` if the batch is to be sent again, ``ReplayMisdirected`` if the region redirects
     ///   or the address is invalid, `CancellationError`, and an error with the region's answer if it refuses the batch.
     public func send(_ batch: ReplayBatch) async throws {
-        var request = try request("POST")
-        request.setValue("\(batch.attempt)", forHTTPHeaderField: "Holdfast-Attempt")
-        request.httpBody = Data(batch.jsonLines(values: values))
-        try judge(try await answer(to: request))
+        // No timeout here, because the service cancels a send that takes too long.
+        try judge(try await answer(to: try request("POST", batch)))
     }
 
     /// Asks whether the region's server is there; returns once it has answered.
     ///
     /// - Throws: ``RegionUnavailable`` if there is no answer, or only one of a proxy whose server is away.
     public func probe() async throws {
-        let answer = try await answer(to: try request("OPTIONS"))
+        var request = try request("OPTIONS", nil)
+        request.silenceSecondsMax = Self.probeSecondsMax
+        let answer = try await answer(to: request)
         guard !Self.isFromProxy(answer.status) else {
             throw RegionUnavailable("\(url.shown) answered \(answer.status)")
         }
@@ -121,33 +120,31 @@ public struct HTTPSink: ReplayTarget {
         }
     }
 
-    private func answer(to request: URLRequest) async throws -> HTTPAnswer {
-        try Task.checkCancellation()
-        switch await HTTPClient.send(request) {
-        case .answered(let answer): return answer
-        case .failed(let reason, let isSent):
+    private func request(_ method: String, _ batch: ReplayBatch?) throws -> CurlRequest {
+        var all = headers.filter { !sets($0.key) }
+        if let batch { all["Holdfast-Attempt"] = "\(batch.attempt)" }
+        if let epoch = epoch() { all["Holdfast-Epoch"] = "\(epoch)" }
+        if let member { all["Holdfast-Member"] = member }
+        return try CurlRequest(method, url, type: "application/jsonl", all, body: batch?.jsonLines(values: values))
+    }
+
+    private func answer(to request: CurlRequest) async throws -> CurlAnswer {
+        do {
+            return try await CurlClient.send(request)
+        } catch {
             try Task.checkCancellation()
-            throw RegionUnavailable("\(url.shown) gave no answer: \(reason)", isUnreachable: !isSent)
+            throw RegionUnavailable("\(url.shown) gave no answer: \(error.reason)", isUnreachable: !error.isSent)
         }
     }
 
-    private func request(_ method: String) throws -> URLRequest {
-        var request = try URLRequest(method, url, type: "application/jsonl", headers.filter { !sets($0.key) })
-        // No timeout here, because the service cancels a send that takes too long.
-        request.timeoutInterval = 7 * 86_400
-        if let epoch = epoch() { request.setValue("\(epoch)", forHTTPHeaderField: "Holdfast-Epoch") }
-        if let member { request.setValue(member, forHTTPHeaderField: "Holdfast-Member") }
-        return request
-    }
-
-    private func judge(_ answer: HTTPAnswer) throws {
-        let said = answer.text.isEmpty ? "" : ": \(answer.text)"
+    private func judge(_ answer: CurlAnswer) throws {
+        let said = answer.excerpt.isEmpty ? "" : ": \(answer.excerpt)"
         let what = "\(url.shown) answered \(answer.status)"
         switch answer.status {
         case 200..<300 where answer.isBroken: throw RegionUnavailable("\(what), but the answer was cut off")
         case 200..<300: return
         case 300..<400:
-            let other = answer.location.flatMap { URL(string: $0, relativeTo: url)?.absoluteURL.shown }
+            let other = answer.headers["location"].flatMap { URL(string: $0, relativeTo: url)?.absoluteURL.shown }
             throw ReplayMisdirected(
                 "\(what), a redirect" + (other.map { " to \($0)" } ?? "")
                     + ". Nothing was delivered, and nothing was sent there. Post to the address that takes the writes."
@@ -182,62 +179,5 @@ public struct HTTPSink: ReplayTarget {
 
     private struct Refused: Error, CustomStringConvertible {
         var description: String
-    }
-}
-
-/// Parses and checks HTTP headers in the form `Name: value`.
-package enum HTTPHeader {
-    /// Whether a header can have this name and this value.
-    static func isValid(_ name: String, _ value: String) -> Bool {
-        let isName = !name.isEmpty && name.utf8.allSatisfy { $0 > 0x20 && $0 < 0x7F && $0 != UInt8(ascii: ":") }
-        return isName && value.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7F || $0 == 0x09 }
-    }
-
-    /// Parses headers, one on each line; empty lines are skipped, and the values of a repeated header are joined.
-    ///
-    /// - Returns: The headers, or the number of the first invalid line.
-    package static func read(_ text: String) -> Result<[String: String], BadLine> {
-        var headers: [String: String] = [:]
-        for (index, line) in text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline).enumerated() {
-            let line = line.trimmingCharacters(in: .whitespaces)
-            guard !line.isEmpty else { continue }
-            let parts = line.split(separator: ":", maxSplits: 1, omittingEmptySubsequences: false)
-            let value = parts.count == 2 ? parts[1].trimmingCharacters(in: .whitespaces) : ""
-            guard parts.count == 2, isValid(String(parts[0]), value) else {
-                return .failure(BadLine(number: index + 1))
-            }
-            let name = headers.name(String(parts[0]))
-            headers[name] = headers[name].map { "\($0), \(value)" } ?? value
-        }
-        return .success(headers)
-    }
-
-    /// The number of an invalid line; its text is left out, because it may be a secret.
-    package struct BadLine: Error {
-        package var number: Int
-    }
-}
-
-extension [String: String] {
-    /// The name under which a header is already present, in any case; otherwise `name` itself.
-    package func name(_ name: String) -> String { keys.first { $0.lowercased() == name.lowercased() } ?? name }
-}
-
-extension URL {
-    /// The reason why nothing can be posted to this address; nil if it is valid.
-    package var postFault: String? {
-        guard let scheme = scheme?.lowercased(), scheme == "http" || scheme == "https" else {
-            return "it does not begin with http:// or https://"
-        }
-        guard let host = host(), !host.isEmpty else { return "it names no host" }
-        return port.map { (1...65535).contains($0) } ?? true ? nil : "its port is invalid"
-    }
-
-    /// The address without the parts that may be secret: the user, the password, the query and the fragment.
-    package var shown: String {
-        guard var parts = URLComponents(url: self, resolvingAgainstBaseURL: true) else { return "the address" }
-        (parts.user, parts.password, parts.fragment) = (nil, nil, nil)
-        if parts.query != nil { parts.query = "..." }
-        return parts.string ?? "the address"
     }
 }

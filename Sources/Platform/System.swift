@@ -77,6 +77,12 @@ package enum System {
         _ = signal(SIGXFSZ, SIG_IGN)
     }
 
+    /// Blocks SIGPIPE on this thread, so that a write to a closed connection fails with `EPIPE`.
+    package static func holdBackBrokenPipeSignal() {
+        var signals = signalSet([SIGPIPE])
+        unsafe pthread_sigmask(SIG_BLOCK, &signals, nil)
+    }
+
     /// Blocks SIGXFSZ on this thread, so that a write beyond the limit for the size of files fails with `EFBIG`.
     package static func holdBackFileSizeSignal() {
         var signals = signalSet([SIGXFSZ])

@@ -115,8 +115,24 @@ import Testing
     }
 
     @Test("replay --post reads only as much of an answer as it needs") func endless() throws {
-        #expect(try post("/endless").status == 0)
-        #expect(Set(try region.sequences()) == Set(1...5))
+        let outcome = try post("/endless")
+        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(try region.sequences() == Array(1...5))
+    }
+
+    @Test("replay --post uses the proxies of the environment, and an open tunnel is no delivery") func proxies() throws
+    {
+        try receiver.store.run("region replay", "eu", "--timeout", "1s")
+        let arguments = ["replay", receiver.store.path, "--region", "eu", "--once", "--post"]
+        let proxies = ["http_proxy": region.address, "https_proxy": region.address, "no_proxy": "", "NO_PROXY": ""]
+        // The region is the proxy for itself.
+        let secure = region.address.replacing("http:", with: "https:")
+        let tunnel = try Tool.run(arguments + [secure + "/200", "--give-up-after", "2s"], environment: proxies)
+        #expect(tunnel.status == 75, "\(tunnel.talk)")
+        #expect(try queue().entries == 5)
+        #expect(try Tool.run(arguments + [region.address + "/200"], environment: proxies).status == 0)
+        #expect(try region.requests().contains { $0["method"] as? String == "CONNECT" })
+        #expect(try region.requests().contains { $0["path"] as? String == region.address + "/200" })
     }
 
     @Test("replay --post reads the file of headers again for each batch, and never prints a token")

@@ -35,12 +35,20 @@ class Region(http.server.BaseHTTPRequestHandler):
         else:
             self.answer(int(word) if word.isdigit() else 204)
 
+    def do_CONNECT(self):
+        """Opens a tunnel as a proxy does, but no server is behind it."""
+        note("requests", json.dumps({"method": self.command, "path": self.path}).encode() + b"\n")
+        self.wfile.write(b"HTTP/1.1 200 Connection established\r\n\r\n")
+        self.close_connection = True
+
     def do_POST(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         headers = {name.lower(): value for name, value in self.headers.items()}
         seen = {"method": self.command, "path": self.path, "bytes": len(body), "headers": headers}
+        seen["port"] = self.client_address[1]
         note("requests", json.dumps(seen).encode() + b"\n")
-        word = self.path.strip("/")
+        # A request to a proxy has the whole address.
+        word = self.path.split("/")[-1]
         if word.isdigit():
             self.answer(int(word), body)
         else:
@@ -86,15 +94,43 @@ class Region(http.server.BaseHTTPRequestHandler):
         """Asks for a login that needs a second request."""
         self.answer(401, WWW_Authenticate='Digest realm="region", nonce="1"')
 
+    def flood(self, head, part):
+        """Sends the head, and then repeats the part until the client closes the connection."""
+        self.close_connection = True
+        self.wfile.write(head)
+        parts = part * (2**20 // len(part))
+        while True:
+            self.wfile.write(parts)
+
     def endless(self, body):
         """Accepts the body, and then sends an endless answer."""
         note("received", body)
-        self.send_response(200)
-        self.send_header("Connection", "close")
-        self.end_headers()
+        self.flood(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n", b"x")
+
+    def endless_redirect(self, body):
+        self.flood(b"HTTP/1.1 308 Moved\r\nLocation: /200\r\nConnection: close\r\n\r\n", b"x")
+
+    def endless_headers(self, body):
+        self.flood(b"HTTP/1.1 200 OK\r\n", b"X-More: x\r\n")
+
+    def stalled(self, body):
+        """Accepts the body, and never ends its answer."""
+        note("received", body)
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nx")
+        self.silent(body)
+
+    def hinted(self, body):
+        """Sends an interim answer, and then asks for a wait until 90 seconds after its own date."""
+        self.wfile.write(
+            b"HTTP/1.1 103 Early Hints\r\nRetry-After: 1\r\n\r\n"
+            b"HTTP/1.1 503 Busy\r\nDate: Sun, 06 Nov 1994 08:49:00 GMT\r\n"
+            b"Retry-After: Sunday, 06-Nov-94 08:50:30 GMT\r\nContent-Length: 0\r\n\r\n"
+        )
+
+    def headless(self, body):
+        """Closes the connection in the middle of its headers."""
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nX-More: x\r\n")
         self.close_connection = True
-        while True:
-            self.wfile.write(b"x" * 65536)
 
     def broken(self, body):
         """Closes the connection in the middle of its answer."""

@@ -28,7 +28,7 @@ import Testing
         for address in ["http://127.0.0.1:1/", secure + "/200"] {
             #expect(try await failure(of: batch, to: address).isUnreachable, "\(address)")
         }
-        for path in ["429", "502", "503", "504", "broken", "garbage"] {
+        for path in ["429", "502", "503", "504", "broken", "garbage", "headless"] {
             #expect(try await !failure(of: batch, to: "\(region.address)/\(path)").isUnreachable, "\(path)")
         }
         await controller.close()
@@ -53,6 +53,54 @@ import Testing
             #expect(!(thrown is RegionUnavailable), "\(status)")
             try await sink.probe()
         }
+        await controller.close()
+    }
+
+    @Test("an endless answer ends the request, and counts only if its headers are complete") func endless() async throws
+    {
+        let batch = try await firstBatch()
+        // The server must be faster than the client at least once.
+        for _ in 0..<20 { try await sink("endless").send(batch) }
+        await #expect(throws: ReplayMisdirected.self) { try await sink("endless_redirect").send(batch) }
+        await #expect(throws: RegionUnavailable.self) { try await sink("endless_headers").send(batch) }
+        await controller.close()
+    }
+
+    @Test("a region that stalls delays no other, and a link gives up on it") func stalled() async throws {
+        let batch = try await firstBatch()
+        let (silent, stalled) = (try sink("silent"), try sink("stalled"))
+        let waiting = Task { try await silent.send(batch) }
+        try await until { try !region.requests().isEmpty }
+        async let accepted: Void = stalled.send(batch)
+        try await sink("200").send(batch)
+        await #expect(throws: RegionUnavailable.self) { try await HTTPLink(urls: [silent.url]).send([1]) }
+        try await accepted
+        waiting.cancel()
+        await #expect(throws: CancellationError.self) { try await waiting.value }
+        await controller.close()
+    }
+
+    @Test("an interim answer is skipped, and a date in Retry-After counts from the answer's own date")
+    func interim() async throws {
+        let failure = try await failure(of: try await firstBatch(), to: region.address + "/hinted")
+        #expect(failure.retryAfterMilliseconds == 90_000)
+        await controller.close()
+    }
+
+    @Test("a large batch arrives whole, without a wait for consent") func large() async throws {
+        try await controller.append(key: "large", value: String(repeating: "ä\0", count: 300_000), to: "eu")
+        let batch = try await firstBatch()
+        try #require(batch.jsonLines.count > 1 << 20)
+        try await sink("200").send(batch)
+        #expect(FileManager.default.contents(atPath: directory.appending("region/received")) == Data(batch.jsonLines))
+        #expect((try region.requests().first?["headers"] as? [String: String])?.keys.contains("expect") == false)
+        await controller.close()
+    }
+
+    @Test("batches share one connection") func reused() async throws {
+        let batch = try await firstBatch()
+        for _ in 0..<5 { try await sink("200").send(batch) }
+        #expect(Set(try region.requests().compactMap { $0["port"] as? Int }).count == 1)
         await controller.close()
     }
 
@@ -90,17 +138,24 @@ import Testing
     @Test("the user's headers are sent, also another content type") func headers() async throws {
         let batch = try await firstBatch()
         let url = try #require(URL(string: region.address + "/typed"))
-        let given = ["content-type": "application/json", "X-Trace": "7", "Content-Length": "5", "Holdfast-Epoch": "3"]
+        let given = [
+            "content-type": "application/json", "X-Trace": "7", "Content-Length": "5", "Holdfast-Epoch": "3",
+            "X-Empty": "",
+        ]
         try await HTTPSink(url: url, headers: given).send(batch)
         try await HTTPSink(url: url, headers: given).probe()
         for request in try region.requests() + region.probes() {
             let headers = try #require(request["headers"] as? [String: String])
             #expect(headers["content-type"] == "application/json")
-            #expect((headers["x-trace"], headers["holdfast-epoch"]) == ("7", "3"))
+            #expect((headers["x-trace"], headers["holdfast-epoch"], headers["x-empty"]) == ("7", "3", ""))
         }
         #expect(try region.probes().count == 1)
         #expect(try region.sequences().count == 1)
         await controller.close()
+    }
+
+    private func sink(_ path: String) throws -> HTTPSink {
+        HTTPSink(url: try #require(URL(string: "\(region.address)/\(path)")))
     }
 
     private func firstBatch() async throws -> ReplayBatch {

@@ -1,0 +1,109 @@
+// Unsafe: libcurl's handle is a pointer. It lives as long as the process.
+
+private import CCurl
+private import Platform
+
+/// Sends HTTP requests on one thread, and reuses their connections.
+///
+/// It follows no redirects, stores no cookies, and reads only the beginning of an answer. `URLSession` cannot do the
+/// last: while a server sends faster than it reads, it handles no cancellation and no other request, and fills the
+/// memory.
+///
+/// `@unchecked`, because only the client's thread uses the handle, except for `curl_multi_wakeup`, which is
+/// thread-safe.
+@safe package final class CurlClient: @unchecked Sendable {
+    private struct Call: Sendable {
+        let request: CurlRequest
+        let isCancelled: Lock<Bool>
+        let caller: CheckedContinuation<Result<CurlAnswer, CurlError>, Never>
+    }
+
+    /// Each of 256 regions can have a connection for writes and one for probes.
+    private static let idleConnectionsMax = 512
+    /// The client of this process; the first request starts it.
+    private static let shared = Lock<CurlClient?>(nil)
+
+    private let handle: OpaquePointer
+    /// The calls that the thread has not begun yet.
+    private let waiting = Lock<[Call]>([])
+
+    /// Sends a request, and returns the answer; a cancellation of the task ends the request at once.
+    package static func send(_ request: CurlRequest) async throws(CurlError) -> CurlAnswer {
+        let client = try shared.withLock { shared throws(CurlError) in
+            if let shared { return shared }
+            let client = try CurlClient()
+            shared = client
+            return client
+        }
+        let isCancelled = Lock(false)
+        let result = await withTaskCancellationHandler {
+            await withCheckedContinuation { caller in
+                client.waiting.withLock { $0.append(Call(request: request, isCancelled: isCancelled, caller: caller)) }
+                client.wake()
+            }
+        } onCancel: {
+            isCancelled.withLock { $0 = true }
+            client.wake()
+        }
+        return try result.get()
+    }
+
+    private init() throws(CurlError) {
+        guard curl_global_init(CURL_GLOBAL_DEFAULT) == 0, let handle = unsafe curl_multi_init() else {
+            throw CurlError(reason: "libcurl could not be started")
+        }
+        unsafe self.handle = handle
+        unsafe holdfast_curl_keep_connections(handle, Self.idleConnectionsMax)
+        // Without free file descriptors, libcurl returns a handle whose thread nobody could wake.
+        guard unsafe curl_multi_wakeup(handle) == 0 else { throw CurlError(reason: "too many files are open") }
+        do {
+            try startThread(name: "holdfast-http") { self.run() }
+        } catch {
+            throw CurlError(reason: error.description)
+        }
+    }
+
+    deinit { unsafe curl_multi_cleanup(handle) }
+
+    private func wake() { unsafe curl_multi_wakeup(handle) }
+
+    private func run() {
+        // Older versions of libcurl let OpenSSL write to a connection that may be closed.
+        System.holdBackBrokenPipeSignal()
+        var running: [(call: Call, transfer: Transfer)] = []
+        while true {
+            running += waiting.withLock { exchange(&$0, with: []) }.compactMap(begin)
+            advance(running.lazy.map(\.transfer))
+            running.removeAll { call, transfer in
+                guard let result = transfer.result(isCancelled: call.isCancelled.withLock { $0 }) else { return false }
+                unsafe curl_multi_remove_handle(handle, transfer.handle)
+                call.caller.resume(returning: result)
+                return true
+            }
+            // A silent server causes no event, so check the time limits now and then.
+            unsafe curl_multi_poll(handle, nil, 0, running.isEmpty ? .max : 250, nil)
+        }
+    }
+
+    /// Gives a call to libcurl; returns nil if it has failed already.
+    private func begin(_ call: Call) -> (call: Call, transfer: Transfer)? {
+        do throws(CurlError) {
+            guard !call.isCancelled.withLock({ $0 }) else { throw CurlError(reason: "cancelled") }
+            let transfer = try Transfer(call.request)
+            guard unsafe curl_multi_add_handle(handle, transfer.handle) == 0 else { throw Transfer.noMemory }
+            return (call, transfer)
+        } catch {
+            call.caller.resume(returning: .failure(error))
+            return nil
+        }
+    }
+
+    /// Sends and receives as much as possible without waiting, and marks the transfers that have ended.
+    private func advance(_ transfers: some Collection<Transfer>) {
+        var count: CInt = 0
+        unsafe curl_multi_perform(handle, &count)
+        while let message = unsafe curl_multi_info_read(handle, &count)?.pointee {
+            transfers.first { unsafe $0.handle == message.easy }?.code = unsafe message.result
+        }
+    }
+}

@@ -1,0 +1,42 @@
+private import CCurl
+
+/// An HTTP request.
+package struct CurlRequest: Sendable {
+    let method: String
+    let address: String
+    /// The names and values of the headers; none has a line break.
+    let headers: [String: String]
+    let body: [UInt8]?
+    /// The longest wait for an answer after the last byte that was sent; nil for no limit.
+    package var silenceSecondsMax: UInt64?
+
+    package init(_ method: String, _ address: String, headers: [String: String], body: [UInt8]?) {
+        (self.method, self.address, self.headers, self.body) = (method, address, headers, body)
+    }
+}
+
+/// The answer of a server.
+package struct CurlAnswer: Sendable {
+    package internal(set) var status = 0
+    /// The headers, by their names in lower case.
+    package internal(set) var headers: [String: String] = [:]
+    /// The beginning of the body: at most 64 KiB, and only the part that arrived within five seconds.
+    package internal(set) var body: [UInt8] = []
+    /// Whether the request failed or was cancelled while the body arrived.
+    package internal(set) var isBroken = false
+
+    /// The date in a header, in seconds since 1970 UTC; nil if the header is missing or no date.
+    package func date(_ header: String) -> Int64? {
+        guard let text = headers[header] else { return nil }
+        let seconds = unsafe curl_getdate(text, nil)
+        return seconds == -1 ? nil : Int64(seconds)
+    }
+}
+
+/// The error for a request without an answer.
+package struct CurlError: Error, Sendable {
+    /// The cause, in libcurl's own words if available.
+    package let reason: String
+    /// Whether any part of the request's body was sent.
+    package var isSent = false
+}

@@ -1,0 +1,153 @@
+// Unsafe: libcurl keeps pointers to the transfer, its headers and its error text. `deinit` frees the handle first.
+
+private import CCurl
+private import Platform
+
+/// One request under way, with the part of its answer that has arrived.
+///
+/// Only the client's thread uses it.
+@safe final class Transfer {
+    static let noMemory = CurlError(reason: "libcurl has no memory for the request")
+
+    private static let connectSecondsMax = 10
+    /// The limit of all headers of an answer, including those of interim answers.
+    private static let headBytesMax = 256 << 10
+    private static let bodyBytesMax = 64 << 10
+    private static let bodyNanosecondsMax: UInt64 = 5_000_000_000
+
+    let handle: OpaquePointer
+    /// libcurl's result, once the transfer has ended.
+    var code: CInt?
+
+    private let silenceSecondsMax: UInt64?
+    /// The bytes of the request's body that were sent, and the time of the last one.
+    private var sent = (bytes: Int64(0), nanoseconds: System.monotonicNanoseconds)
+    private var headers: OpaquePointer?
+    private let errorText: UnsafeMutablePointer<CChar>
+    private var answer = CurlAnswer()
+    private var headBytes = 0
+    /// The time at which the headers were complete; until then there is no answer.
+    private var answeredNanoseconds: UInt64?
+    private var isBodyTooLong = false
+
+    init(_ request: CurlRequest) throws(CurlError) {
+        guard let handle = unsafe curl_easy_init() else { throw Self.noMemory }
+        unsafe self.handle = handle
+        silenceSecondsMax = request.silenceSecondsMax
+        unsafe errorText = .allocate(capacity: Int(CURL_ERROR_SIZE))
+        unsafe errorText.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
+        try describe(request)
+        try listen()
+    }
+
+    deinit {
+        unsafe curl_easy_cleanup(handle)
+        unsafe curl_slist_free_all(headers)
+        unsafe errorText.deallocate()
+    }
+
+    /// The result; nil while the transfer must go on.
+    func result(isCancelled: Bool) -> Result<CurlAnswer, CurlError>? {
+        let now = System.monotonicNanoseconds
+        if let answeredNanoseconds {
+            let isEnough = isBodyTooLong || now - answeredNanoseconds > Self.bodyNanosecondsMax
+            guard isEnough || isCancelled || code != nil else { return nil }
+            answer.isBroken = code != 0 && !isEnough
+            return .success(answer)
+        }
+        let bytes = unsafe holdfast_curl_sent_bytes(handle)
+        if bytes > sent.bytes { sent = (bytes, now) }
+        func failure(_ reason: String) -> Result<CurlAnswer, CurlError> {
+            .failure(CurlError(reason: reason, isSent: sent.bytes > 0))
+        }
+        if let code { return failure(reason(code)) }
+        if isCancelled { return failure("cancelled") }
+        guard let silenceSecondsMax, now - sent.nanoseconds > silenceSecondsMax * 1_000_000_000 else { return nil }
+        return failure("it was silent for \(silenceSecondsMax) seconds")
+    }
+
+    private func reason(_ code: CInt) -> String {
+        guard headBytes <= Self.headBytesMax else { return "its headers have more than \(Self.headBytesMax >> 10) KiB" }
+        guard code != 0 else { return "the connection was closed" }
+        let text = unsafe String(cString: errorText)
+        return text.isEmpty ? unsafe String(cString: curl_easy_strerror(code)) : text
+    }
+
+    // MARK: The request
+
+    private func describe(_ request: CurlRequest) throws(CurlError) {
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_URL, request.address))
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_CUSTOMREQUEST, request.method))
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_USERAGENT, "holdfast"))
+        // A semicolon sends an empty header. A colon without a value removes one: with "Expect", a large body would
+        // wait a second for the server's consent.
+        let lines = request.headers.map { $1.allSatisfy(\.isWhitespace) ? "\($0);" : "\($0): \($1)" }
+        for line in lines + ["Expect:"] {
+            guard let longer = unsafe curl_slist_append(headers, line) else { throw Self.noMemory }
+            unsafe headers = longer
+        }
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_HTTPHEADER, UnsafeRawPointer(headers)))
+        if let body = request.body {
+            try check(unsafe holdfast_curl_set_number(handle, CURLOPT_POSTFIELDSIZE, body.count))
+            try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_COPYPOSTFIELDS, body))
+        }
+        try check(unsafe holdfast_curl_set_number(handle, CURLOPT_CONNECTTIMEOUT, Self.connectSecondsMax))
+        try check(unsafe holdfast_curl_set_number(handle, CURLOPT_NOSIGNAL, 1))
+        // Without this, the end of a request waits for its name lookup, and so do all other requests. Versions before
+        // 7.87 refuse the option.
+        unsafe holdfast_curl_set_number(handle, CURLOPT_QUICK_EXIT, 1)
+    }
+
+    private func check(_ code: CInt) throws(CurlError) {
+        guard code == 0 else { throw CurlError(reason: reason(code)) }
+    }
+
+    // MARK: The answer
+
+    private func listen() throws(CurlError) {
+        // libcurl ends the transfer at once if a receiver takes fewer bytes than it got.
+        let head: CurlReceiver = { bytes, _, count, context in
+            unsafe Transfer.at(context)?.takeHeader(Array(UnsafeBufferPointer(start: bytes, count: count))) ?? 0
+        }
+        let body: CurlReceiver = { bytes, _, count, context in
+            unsafe Transfer.at(context)?.takeBody(Array(UnsafeBufferPointer(start: bytes, count: count))) ?? 0
+        }
+        let context = unsafe Unmanaged.passUnretained(self).toOpaque()
+        try check(unsafe holdfast_curl_set_receiver(handle, CURLOPT_HEADERFUNCTION, head))
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_HEADERDATA, context))
+        try check(unsafe holdfast_curl_set_receiver(handle, CURLOPT_WRITEFUNCTION, body))
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_WRITEDATA, context))
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_ERRORBUFFER, errorText))
+        // A proxy's "200" for a tunnel must not count as the server's answer.
+        try check(unsafe holdfast_curl_set_number(handle, CURLOPT_SUPPRESS_CONNECT_HEADERS, 1))
+    }
+
+    private static func at(_ context: UnsafeMutableRawPointer?) -> Transfer? {
+        unsafe context.map { unsafe Unmanaged<Transfer>.fromOpaque($0).takeUnretainedValue() }
+    }
+
+    /// Takes one line of the head; returns the number of bytes that it took.
+    private func takeHeader(_ bytes: [UInt8]) -> Int {
+        headBytes += bytes.count
+        guard headBytes <= Self.headBytesMax else { return 0 }
+        guard answeredNanoseconds == nil else { return bytes.count }
+        let line = String(decoding: bytes, as: UTF8.self)
+        if let colon = line.firstIndex(of: ":") {
+            let words = line[colon...].dropFirst().split(whereSeparator: \.isWhitespace)
+            answer.headers[line[..<colon].lowercased()] = words.joined(separator: " ")
+        } else if line == "\r\n" || line == "\n" {
+            answer.status = unsafe holdfast_curl_status(handle)
+            // The real answer follows an interim one, such as 100 or 103.
+            if answer.status < 200 { answer.headers = [:] } else { answeredNanoseconds = System.monotonicNanoseconds }
+        }
+        return bytes.count
+    }
+
+    /// Takes a part of the body; returns the number of bytes that it took.
+    private func takeBody(_ bytes: [UInt8]) -> Int {
+        let taken = bytes.prefix(Self.bodyBytesMax - answer.body.count)
+        answer.body += taken
+        if taken.count < bytes.count { isBodyTooLong = true }
+        return taken.count
+    }
+}
