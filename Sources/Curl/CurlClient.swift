@@ -1,13 +1,14 @@
 // Unsafe: libcurl's handle is a pointer. It lives as long as the process.
+// This module is not part of `Platform`, so that only programs that use `HoldfastHTTP` link libcurl.
 
 private import CCurl
 private import Platform
 
 /// Sends HTTP requests on one thread, and reuses their connections.
 ///
-/// It follows no redirects, stores no cookies, and reads only the beginning of an answer. `URLSession` cannot do the
-/// last: while a server sends faster than it reads, it handles no cancellation and no other request, and fills the
-/// memory.
+/// The client follows no redirects, stores no cookies, and reads only the beginning of an answer.
+///
+/// `URLSession` cannot stop a fast, endless answer. It then fills the memory, and blocks all other requests.
 ///
 /// `@unchecked`, because only the client's thread uses the handle, except for `curl_multi_wakeup`, which is
 /// thread-safe.
@@ -68,7 +69,7 @@ private import Platform
     private func wake() { unsafe curl_multi_wakeup(handle) }
 
     private func run() {
-        // Older versions of libcurl let OpenSSL write to a connection that may be closed.
+        // With older versions of libcurl, a TLS write to a closed connection raises SIGPIPE, which ends the process.
         System.holdBackBrokenPipeSignal()
         var running: [(call: Call, transfer: Transfer)] = []
         while true {

@@ -1,3 +1,5 @@
+// Unsafe: `curl_getdate` takes a pointer to a string, and uses it only during the call.
+
 private import CCurl
 
 /// An HTTP request.

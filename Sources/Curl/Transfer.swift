@@ -10,7 +10,7 @@ private import Platform
     static let noMemory = CurlError(reason: "libcurl has no memory for the request")
 
     private static let connectSecondsMax = 10
-    /// The limit of all headers of an answer, including those of interim answers.
+    /// The greatest total size of the headers that a server may send, including those with a 1xx status.
     private static let headBytesMax = 256 << 10
     private static let bodyBytesMax = 64 << 10
     private static let bodyNanosecondsMax: UInt64 = 5_000_000_000
@@ -20,7 +20,7 @@ private import Platform
     var code: CInt?
 
     private let silenceSecondsMax: UInt64?
-    /// The bytes of the request's body that were sent, and the time of the last one.
+    /// How many bytes of the request's body were sent, and when that number last grew.
     private var sent = (bytes: Int64(0), nanoseconds: System.monotonicNanoseconds)
     private var headers: OpaquePointer?
     private let errorText: UnsafeMutablePointer<CChar>

@@ -1,8 +1,9 @@
 internal import Curl
-private import Foundation
+internal import Foundation
+internal import Holdfast
 
 extension CurlAnswer {
-    /// The beginning of the body, for a message.
+    /// The beginning of the body, to quote in an error message.
     var excerpt: String { text(bytesMax: 500) }
 
     /// The body, without the line break that many servers add.
@@ -16,5 +17,12 @@ extension CurlAnswer {
         guard let end = date("retry-after") else { return nil }
         let now = date("date") ?? Int64(Date().timeIntervalSince1970)
         return min(max(0, end - now), Int64(UInt32.max)) * 1000
+    }
+}
+
+extension RegionUnavailable {
+    /// Creates the error for a request that got no answer.
+    init(_ error: CurlError, from url: URL) {
+        self.init("\(url.shown) gave no answer: \(error.reason)", isUnreachable: !error.isSent)
     }
 }

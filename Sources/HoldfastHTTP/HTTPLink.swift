@@ -43,7 +43,7 @@ public final class HTTPLink: ControllerLink {
         do {
             answer = try await CurlClient.send(request)
         } catch {
-            throw RegionUnavailable("\(url.shown) gave no answer: \(error.reason)", isUnreachable: !error.isSent)
+            throw RegionUnavailable(error, from: url)
         }
         guard answer.status == 200, !answer.isBroken else {
             throw RegionUnavailable("\(url.shown) answered \(answer.status): \(answer.excerpt)")

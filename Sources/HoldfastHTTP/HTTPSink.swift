@@ -133,7 +133,7 @@ public struct HTTPSink: ReplayTarget {
             return try await CurlClient.send(request)
         } catch {
             try Task.checkCancellation()
-            throw RegionUnavailable("\(url.shown) gave no answer: \(error.reason)", isUnreachable: !error.isSent)
+            throw RegionUnavailable(error, from: url)
         }
     }
 
