@@ -19,37 +19,37 @@ import tempfile
 import time
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-STORE = "Sources/ReplayStore/"
-REPLICA = "Sources/RaftApply/"
-ETCD = "Sources/EtcdLog/"
+STORE = "Sources/Storage/ReplayStore/"
+REPLICA = "Sources/Replication/RaftApply/"
+ETCD = "Sources/Replication/EtcdLog/"
 BUILD = ".build-etcd"
 
 # (name, file, original text, replacement, suites of which at least one must fail)
 MUTANTS = [
     (
         "commits are not synced",
-        "Sources/LMDB/Environment.swift",
+        "Sources/Support/LMDB/Environment.swift",
         "case .readWrite: break",
         "case .readWrite: flags |= UInt32(MDB_NOSYNC)",
         "SyncTests|PowerLossTests",
     ),
     (
         "the meta page is not synced",
-        "Sources/LMDB/Environment.swift",
+        "Sources/Support/LMDB/Environment.swift",
         "case .readWrite: break",
         "case .readWrite: flags |= UInt32(MDB_NOMETASYNC)",
         "SyncTests|PowerLossTests",
     ),
     (
         "a block's checksum is not compared",
-        "Sources/ReplayFormat/Block.swift",
+        "Sources/Storage/ReplayFormat/Block.swift",
         "guard XXH3.hash64(body) == block.bigEndian(at: body.count) else",
         "guard XXH3.hash64(body) != 0 || body.isEmpty else",
         "BitRotTests|ContainedDamageTests",
     ),
     (
         "a row's checksum is not compared",
-        "Sources/ReplayFormat/Table.swift",
+        "Sources/Storage/ReplayFormat/Table.swift",
         "guard checksum(table, key, fields) == value.bigEndian(at: fields.count) else",
         "guard checksum(table, key, fields) != 0 || key.isEmpty else",
         "BitRotTests|HiddenRowsTests",
@@ -84,7 +84,7 @@ MUTANTS = [
     ),
     (
         "a copy is not synced before it takes the store's place",
-        "Sources/StoreTools/Copy/StoreBuilder.swift",
+        "Sources/Storage/StoreTools/Copy/StoreBuilder.swift",
         "        try engine { () throws(LMDBError) in try environment.sync() }\n"
         "        FaultPoint.reach(.buildSync)\n",
         "        FaultPoint.reach(.buildSync)\n",
@@ -92,21 +92,21 @@ MUTANTS = [
     ),
     (
         "a copy's commits and its file are not synced before it takes the store's place",
-        "Sources/StoreTools/Copy/StoreBuilder.swift",
+        "Sources/Storage/StoreTools/Copy/StoreBuilder.swift",
         "    private func syncAll() throws(HoldfastError) {\n",
         "    private func syncAll() throws(HoldfastError) {\n        guard path.isEmpty else { return }\n",
         "PowerVerbTests",
     ),
     (
         "the new name is not synced after the swap",
-        "Sources/StoreTools/Copy/StoreCompact.swift",
+        "Sources/Storage/StoreTools/Copy/StoreCompact.swift",
         "try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }",
         "_ = path",
         "PowerVerbTests",
     ),
     (
         "a copy is not compared before it takes the store's place",
-        "Sources/StoreTools/Copy/StoreCompact.swift",
+        "Sources/Storage/StoreTools/Copy/StoreCompact.swift",
         "        try verify(destination, file, superblock, carried)\n",
         "",
         "MistakeTests|CarriedTests",
@@ -120,7 +120,7 @@ MUTANTS = [
     ),
     (
         "the name of a replica's new state is not synced before it counts",
-        "Sources/RaftApply/StateMachine/ReplicaDirectory.swift",
+        "Sources/Replication/RaftApply/StateMachine/ReplicaDirectory.swift",
         "            try file.sync()\n            try FileSystem.rename(next",
         "            try FileSystem.rename(next",
         "SnapshotInstallTests",
@@ -162,14 +162,14 @@ MUTANTS = [
     ),
     (
         "records of the journal are not synced",
-        "Sources/Journal/JournalDisk.swift",
+        "Sources/Storage/Journal/JournalDisk.swift",
         "O_WRONLY | O_DSYNC | O_NOFOLLOW",
         "O_WRONLY | O_NOFOLLOW",
         "SyncTests",
     ),
     (
         "a damaged record is taken for the end of the journal",
-        "Sources/Journal/JournalScan.swift",
+        "Sources/Storage/Journal/JournalScan.swift",
         "            case .damaged: break\n",
         "            case .damaged: return true\n",
         "JournalTests",
@@ -197,14 +197,14 @@ MUTANTS = [
     ),
     (
         "a page is believed whose rows do not fill it",
-        "Sources/Pages/Page.swift",
+        "Sources/Storage/Pages/Page.swift",
         "return left == 0 && node == span.count",
         "return true",
         "StructureTests|HiddenRowsTests",
     ),
     (
         "what a reader read is of its commit, whatever was written meanwhile",
-        "Sources/Pages/PageFile.swift",
+        "Sources/Storage/Pages/PageFile.swift",
         "return newest <= meta.transaction || newest - meta.transaction == 1",
         "return newest >= 0",
         "LookTests|LiveDumpTests|StaleReaderTests",

@@ -8,7 +8,7 @@ import Testing
 @Suite("The commands in the guide 'Run on etcd'", .timeLimit(.minutes(5))) struct PageTests {
     /// The commands of a chapter.
     private func commands(_ chapter: String) throws -> String {
-        let page = try String(contentsOf: Tool.source("Sources/RaftApply/RaftApply.docc/RunOnEtcd.md"), encoding: .utf8)
+        let page = try String(contentsOf: Tool.source("Sources/Replication/RaftApply/RaftApply.docc/RunOnEtcd.md"), encoding: .utf8)
         let start = try #require(page.range(of: "\n## \(chapter)\n"))
         let open = try #require(page.range(of: "```sh\n", range: start.upperBound..<page.endIndex))
         let close = try #require(page.range(of: "\n```\n", range: open.upperBound..<page.endIndex))

@@ -54,5 +54,9 @@ import Testing
         }
     }
 
-    private static func module(_ path: String) -> String { String(path.split(separator: "/")[1]) }
+    /// The module of a source file: the folder in `Sources`, or the one below it if that folder groups modules.
+    private static func module(_ path: String) -> String {
+        let folders = path.split(separator: "/").map(String.init)
+        return ["HTTP", "Replication", "Storage", "Support", "Testing"].contains(folders[1]) ? folders[2] : folders[1]
+    }
 }

@@ -215,7 +215,7 @@ let examples: [Example] = [
     Example(name: "exactlyOnce2", file: "Sources/Holdfast/Holdfast.docc/ExactlyOnce.md", run: exactlyOnce2),
     Example(
         name: "raftApply1",
-        file: "Sources/RaftApply/RaftApply.docc/RaftApply.md",
+        file: "Sources/Replication/RaftApply/RaftApply.docc/RaftApply.md",
         source: "ReplicationExamples.swift",
         run: raftApply1
     ),
