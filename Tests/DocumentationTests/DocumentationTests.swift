@@ -35,7 +35,7 @@ import Testing
         #expect(Set(named).count == named.count)
         #expect(try Set(named) == Set(Self.table().keys))
         // Nothing is reported beside what is listed.
-        let files = ["Sources/Storage/ReplayStore/Telemetry/StoreMetrics.swift", "Tools/holdfast/Output/Prometheus.swift"]
+        let files = ["Sources/Storage/ReplayStore/Telemetry/StoreMetrics.swift", "Tools/holdfast/Inspect/Prometheus.swift"]
         let source = try files.map { try String(contentsOf: Tool.source($0), encoding: .utf8) }.joined()
         #expect(Self.names(source) == Set(named))
     }
