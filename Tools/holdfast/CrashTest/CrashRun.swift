@@ -1,6 +1,6 @@
+import CrashOracle
 import FoundationEssentials
 import Holdfast
-import HoldfastTesting
 import Platform
 import TextFormats
 

@@ -1,7 +1,7 @@
 import ArgumentParser
+import CrashOracle
 import Glibc
 import Holdfast
-import HoldfastTesting
 import Platform
 import TextFormats
 

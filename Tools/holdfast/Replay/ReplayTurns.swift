@@ -1,5 +1,4 @@
 import Holdfast
-import HoldfastTesting
 import Logging
 import Platform
 import TextFormats

@@ -1,5 +1,5 @@
+import CrashOracle
 import Holdfast
-import HoldfastTesting
 import TextFormats
 
 /// Runs a scenario: a controller with a temporary store, and a clock that only the commands advance.

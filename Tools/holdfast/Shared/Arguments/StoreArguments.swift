@@ -1,6 +1,5 @@
 import ArgumentParser
 import Holdfast
-import HoldfastTesting
 import Platform
 
 /// The store argument of each verb that changes a store or needs it closed, with the option `--wait`.

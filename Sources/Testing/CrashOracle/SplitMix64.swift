@@ -17,5 +17,7 @@ public struct SplitMix64: RandomNumberGenerator, Sendable {
     }
 
     /// Draws whether an event with this probability happens.
-    mutating func happens(_ probability: Double) -> Bool { Double.random(in: 0..<1, using: &self) < probability }
+    package mutating func happens(_ probability: Double) -> Bool {
+        Double.random(in: 0..<1, using: &self) < probability
+    }
 }
