@@ -2,7 +2,7 @@
 import Foundation
 import HTTPTypes
 import Holdfast
-import HoldfastHTTP
+import HTTPTransport
 import Hummingbird
 import NIOCore
 import Platform

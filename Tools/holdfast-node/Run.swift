@@ -3,7 +3,7 @@ import ArgumentParser
 import EtcdLog
 import Foundation
 import Holdfast
-import HoldfastHTTP
+import HTTPTransport
 import Logging
 import NIOCore
 import NIOPosix

@@ -1,7 +1,7 @@
 #if Etcd
 import ArgumentParser
 import Foundation
-import HoldfastHTTP
+import HTTPTransport
 import Platform
 import TextFormats
 

@@ -1,7 +1,7 @@
 #if Etcd
 import ArgumentParser
 import Foundation
-import HoldfastHTTP
+import HTTPTransport
 
 /// The options for the clients of the HTTP API.
 struct ClientOptions: ParsableArguments {

@@ -1,7 +1,7 @@
 import ArgumentParser
-import Foundation
+import FoundationEssentials
+import HTTPTransport
 import Holdfast
-import HoldfastHTTP
 import Platform
 import TextFormats
 

@@ -1,5 +1,5 @@
 internal import Bytes
-private import Foundation
+private import FoundationEssentials
 internal import Holdfast
 internal import Platform
 internal import ReplayStore

@@ -1,5 +1,5 @@
 private import Bytes
-private import Foundation
+private import FoundationEssentials
 private import Glibc
 internal import Platform
 internal import ReplayStore

@@ -1,5 +1,5 @@
 private import Dispatch
-private import Foundation
+private import FoundationEssentials
 internal import Platform
 public import RaftApply
 internal import ReplayStore

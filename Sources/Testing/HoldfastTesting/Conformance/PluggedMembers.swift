@@ -1,4 +1,4 @@
-private import Foundation
+private import FoundationEssentials
 internal import Platform
 internal import RaftApply
 internal import ReplayStore

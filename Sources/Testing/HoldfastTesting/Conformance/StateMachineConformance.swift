@@ -1,4 +1,4 @@
-private import Foundation
+private import FoundationEssentials
 public import RaftApply
 internal import ReplayStore
 

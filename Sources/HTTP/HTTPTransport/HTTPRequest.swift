@@ -1,5 +1,5 @@
 internal import Curl
-package import Foundation
+package import FoundationEssentials
 internal import Holdfast
 
 extension CurlRequest {
@@ -39,10 +39,10 @@ package enum HTTPHeader {
     package static func read(_ text: String) -> Result<[String: String], BadLine> {
         var headers: [String: String] = [:]
         for (index, line) in text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline).enumerated() {
-            let line = line.trimmingCharacters(in: .whitespaces)
+            let line = line.trimmingWhitespace
             guard !line.isEmpty else { continue }
             let parts = line.split(separator: ":", maxSplits: 1, omittingEmptySubsequences: false)
-            let value = parts.count == 2 ? parts[1].trimmingCharacters(in: .whitespaces) : ""
+            let value = parts.count == 2 ? parts[1].trimmingWhitespace : ""
             guard parts.count == 2, isValid(String(parts[0]), value) else {
                 return .failure(BadLine(number: index + 1))
             }

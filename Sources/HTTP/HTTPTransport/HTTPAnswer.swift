@@ -1,5 +1,5 @@
 internal import Curl
-internal import Foundation
+internal import FoundationEssentials
 internal import Holdfast
 
 extension CurlAnswer {
@@ -8,7 +8,7 @@ extension CurlAnswer {
 
     /// The body, without the line break that many servers add.
     func text(bytesMax: Int = .max) -> String {
-        String(decoding: body.prefix(bytesMax), as: UTF8.self).trimmingCharacters(in: .whitespacesAndNewlines)
+        String(decoding: body.prefix(bytesMax), as: UTF8.self).trimmingWhitespace
     }
 
     /// The wait in `Retry-After`: seconds, or a date, which is compared with the answer's own `Date` if there is one.

@@ -1,5 +1,5 @@
 private import Curl
-public import Foundation
+public import FoundationEssentials
 public import Holdfast
 private import Platform
 

@@ -1,5 +1,5 @@
 internal import Curl
-public import Foundation
+public import FoundationEssentials
 public import Holdfast
 package import TextFormats
 
