@@ -6,7 +6,7 @@ import TextFormats
 
 @testable import HoldfastTool
 
-@Suite("Advice in the tool's messages") struct AdviceTests {
+@Suite("Advice in the tool's messages", .throttled) struct AdviceTests {
     // MARK: Pauses
 
     @Test("tables say why a region is paused, and until when") func pauses() throws {
@@ -194,7 +194,7 @@ import TextFormats
         let copy = store.directory.appending("copy")
         let killed = try Tool.run(
             ["load", store.path, copy],
-            program: Tool.path("KillWorker"),
+            program: Tool.worker,
             environment: ["HOLDFAST_FAULT": "loadFinish:1"]
         )
         #expect(killed.isSignalled)

@@ -6,7 +6,7 @@ import ReplayFormat
 import TestSupport
 import Testing
 
-@Suite("A backup") struct BackupTests {
+@Suite("A backup", .throttled) struct BackupTests {
     private func digest(_ path: String) throws -> String {
         try #require(try object(try Tool.run(["digest", path, "--format", "json"]).output)?["digest"] as? String)
     }
@@ -182,7 +182,7 @@ import Testing
         try #require(try store.run("backup", "--to", store.directory.appending("first")).status == 0)
         let lasts = DispatchTime.now().uptimeNanoseconds - begin
         var (refused, kept) = (0, 0)
-        for round in 0..<20 {
+        for round in 0..<Rounds.count(8, thorough: 20) {
             let backup = store.directory.appending("backup-\(round)")
             let process = Tool.process(["backup", store.path, "--to", backup])
             process.standardOutput = FileHandle.nullDevice

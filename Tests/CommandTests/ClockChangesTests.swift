@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("holdfast clock") struct ClockChangesTests {
+@Suite("holdfast clock", .throttled) struct ClockChangesTests {
     private let directory: TemporaryDirectory
     private var path: String { directory.appending("store") }
     private let now = Int64(Date().timeIntervalSince1970 * 1000)
@@ -18,6 +18,7 @@ import Testing
             at: path,
             configuration: FailoverConfiguration(local: "us", regions: ["us", "eu"]),
             limits: limits,
+            options: .testing(),
             time: ManualTime(wallMilliseconds: now + milliseconds)
         )
         let writes = (1...3).map { OutstandingWrite(origin: "us", incarnation: 0, sequence: $0, key: "k", value: "v") }

@@ -7,7 +7,7 @@ import Testing
 
 @testable import HoldfastTool
 
-@Suite("Commands in error messages") struct CommandPathTests {
+@Suite("Commands in error messages", .throttled) struct CommandPathTests {
     /// The commands in the library's messages: texts in single quotes.
     private static func commands() throws -> Set<String> {
         let sources = Tool.source("Sources")

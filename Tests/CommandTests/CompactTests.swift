@@ -5,7 +5,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A compaction") struct CompactTests {
+@Suite("A compaction", .throttled) struct CompactTests {
     private func digest(_ path: String) throws -> String {
         try #require(try object(try Tool.run(["digest", path, "--format", "json"]).output)?["digest"] as? String)
     }
@@ -179,7 +179,7 @@ import Testing
         let lasts = DispatchTime.now().uptimeNanoseconds - begin
         let identity = { try FileManager.default.attributesOfItem(atPath: store.path + "/data.mdb")[.systemFileNumber] }
         var (replaced, kept) = (0, 0)
-        for round in 0..<20 {
+        for round in 0..<Rounds.count(12, thorough: 20) {
             let before = try identity() as? UInt64
             let process = Tool.process([
                 "compact", store.path, "--in-place", "--yes", "--train-dictionary", "--level", "\(round % 5 + 1)",
@@ -206,7 +206,7 @@ import Testing
         try store.run("append", "--region", "ap", input: Self.lines(1...20))
         _ = try compact(store.path, "--train-dictionary", "--level", "1")
         try store.run("append", "--region", "eu", "--batch", "2", input: Self.lines(1501...1600))
-        let controller = try await RegionFailoverController.open(at: store.path)
+        let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
         for (region, count) in [("eu", 1600), ("ap", 20)] as [(RegionID, UInt64)] {
             var sequences: [UInt64] = []
             for try await batch in controller.batches(for: region, entriesMax: 90) {

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Shell completion") struct CompletionTests {
+@Suite("Shell completion", .throttled) struct CompletionTests {
     /// The completions that bash offers at the end of `line`, from the script that the tool generates.
     private func bash(_ line: [String], in directory: TemporaryDirectory) throws -> [String] {
         let script = directory.appending("holdfast.bash")
@@ -36,7 +36,7 @@ import Testing
     @Test("bash completes the regions of the store on the command line, also while a process has it open")
     func regions() async throws {
         let store = try ToolStore()
-        let controller = try await RegionFailoverController.open(at: store.path)
+        let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
         let before = try files(store.path)
         for line in [
             ["records", store.path, "--region", ""], ["region", "pause", store.path, ""],

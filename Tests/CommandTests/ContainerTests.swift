@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Each container numbers its processes itself, so two containers can have a process 1 on the same store.
-@Suite("Two containers on one store") struct ContainerTests {
+@Suite("Two containers on one store", .throttled) struct ContainerTests {
     /// The words that run a program as process 1 of a new namespace.
     private static let isolated =
         ["--pid", "--fork", "--kill-child"] + (getuid() == 0 ? [] : ["--user", "--map-root-user"])

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The verb crashtest") struct CrashTestTests {
+@Suite("The verb crashtest", .throttled) struct CrashTestTests {
     private struct Summary: Decodable {
         struct Violation: Decodable {
             var kind: String
@@ -62,16 +62,18 @@ import Testing
         #expect(!FileManager.default.fileExists(atPath: path))
     }
 
-    @Test("crashtest shows its progress on a terminal, and erases that line at the end") func progress() throws {
+    @Test("crashtest shows its progress on a terminal, and erases that line at the end", .needsPython) func progress()
+        throws
+    {
         struct Ending: Decodable {
             var rest: String
             var signal, status: Int
         }
         let directory = try TemporaryDirectory()
-        let script = Tool.source("Tests/CommandTests/watch_terminal.py").path
+        let script = Tool.source("Tests/CommandTests/Scripts/watch_terminal.py").path
         let verb = ["crashtest", directory.appending("crashtest"), "--seconds", "2", "--rounds", "1000", "--seed", "3"]
         let outcome = try Tool.run(
-            ["python3", script, "none", Tool.path()] + verb,
+            [Tool.python, script, "none", Tool.path()] + verb,
             program: "/usr/bin/env",
             environment: ["TERM": "xterm", "LC_ALL": "C.UTF-8", "NO_COLOR": "1"]
         )

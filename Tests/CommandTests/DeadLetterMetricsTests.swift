@@ -8,7 +8,7 @@ import Testing
 @testable import HoldfastTool
 @testable import TextFormats
 
-@Suite("Metrics of dead letters") struct DeadLetterMetricsTests {
+@Suite("Metrics of dead letters", .throttled) struct DeadLetterMetricsTests {
     @Test("the metric of parked writes counts each dead letter once, and that of dropped writes no discarded letter")
     func counters() {
         var row = RegionRow(number: 4)

@@ -2,7 +2,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("holdfast dlq") struct DeadLetterVerbTests {
+@Suite("holdfast dlq", .throttled) struct DeadLetterVerbTests {
     /// Makes a store with 30 writes, some of which were refused with a reason and parked.
     private func parked(_ sequences: [Int], _ policy: String = "park") throws -> CommandReceiver {
         let receiver = try CommandReceiver(1...30)

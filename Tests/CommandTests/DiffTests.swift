@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The difference of two stores") struct DiffTests {
+@Suite("The difference of two stores", .throttled) struct DiffTests {
     private func rows(_ a: String, _ b: String, _ more: String...) throws -> [[String: Any]] {
         let outcome = try Tool.run(["diff", a, b, "--format", "jsonl"] + more)
         try #require(outcome.status == (outcome.output.isEmpty ? 0 : 1), "\(outcome.talk)")

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The digest of a store") struct DigestTests {
+@Suite("The digest of a store", .throttled) struct DigestTests {
     private func digest(_ path: String) throws -> String {
         let outcome = try Tool.run(["digest", path, "--format", "json"])
         try #require(outcome.status == 0, "\(outcome.talk)")

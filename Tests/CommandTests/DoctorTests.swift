@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The findings of doctor") struct DoctorTests {
+@Suite("The findings of doctor", .throttled) struct DoctorTests {
     private struct Finding {
         var verdict: String
         var message: String

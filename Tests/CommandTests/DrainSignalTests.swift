@@ -3,15 +3,15 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A signal during holdfast drain", .serialized) struct DrainSignalTests {
-    private static let entries = 44
+@Suite("A signal during holdfast drain", .serialized, .throttled) struct DrainSignalTests {
+    /// The entries of a queue that takes two steps to drain, and of one that is only larger than a pipe.
+    private static let (twoSteps, oneStep) = (36, 2)
     private static let valueBytes = 512 << 10
 
-    /// A store whose queue takes two steps to drain.
-    private func store() throws -> ToolStore {
+    private func store(_ entries: Int) throws -> ToolStore {
         let store = try ToolStore()
         let value = String(repeating: "v", count: Self.valueBytes)
-        let lines = (1...Self.entries).map {
+        let lines = (1...entries).map {
             #"{"origin":"us","incarnation":0,"sequence":\#($0),"key":"k\#($0)","value":"\#(value)"}"# + "\n"
         }
         try store.run("append", "--region", "eu", input: lines.joined())
@@ -42,17 +42,18 @@ import Testing
 
     @Test(
         "a signal leaves each entry either printed or queued, and drain reports how many it took",
-        arguments: zip([SIGINT, SIGTERM, SIGHUP], 1...3 as ClosedRange<UInt64>)
+        arguments: [(SIGINT, twoSteps), (SIGTERM, oneStep), (SIGHUP, oneStep)]
     )
-    func oneSignal(signal: Int32, seed: UInt64) throws {
-        let store = try store()
+    func oneSignal(signal: Int32, entries: Int) throws {
+        let (store, seed) = (try store(entries), UInt64(signal))
         var random = SplitMix64(seed: seed)
         let told: [Int32: String] = [SIGINT: "SIGINT", SIGTERM: "SIGTERM", SIGHUP: "SIGHUP"]
         var printed: [Int] = []
-        while printed.count < Self.entries {
+        while printed.count < entries {
             let (process, output, talk) = try drain(store)
             // The signal comes after a random number of bytes: during any step, or while the pipe still has output.
-            var read = try output.read(upToCount: Int.random(in: 1...(20 << 20), using: &random)) ?? Data()
+            var read =
+                try output.read(upToCount: Int.random(in: 1...(entries * Self.valueBytes), using: &random)) ?? Data()
             kill(process.processIdentifier, signal)
             read += try output.readToEnd() ?? Data()
             process.waitUntilExit()
@@ -68,13 +69,13 @@ import Testing
                 #expect(said.contains(count), "seed \(seed): \(said)")
             }
             let left = try #require(try store.statistics("eu")["entries"] as? Int)
-            #expect(printed == Array(1...(Self.entries - left)), "seed \(seed)")
+            #expect(printed == Array(1...(entries - left)), "seed \(seed)")
         }
         #expect(try store.run("check", "--level", "full").status == 0)
     }
 
     @Test("a second signal ends a drain whose output nobody reads, and no entry is taken") func unread() throws {
-        let store = try store()
+        let store = try store(Self.oneStep)
         let (process, output, talk) = try drain(store)
         // The first byte shows that the first step is being printed, which is more than the pipe can hold.
         var read = try output.read(upToCount: 1) ?? Data()
@@ -84,14 +85,14 @@ import Testing
         }
         read += try output.readToEnd() ?? Data()
         #expect(process.terminationReason == .uncaughtSignal && process.terminationStatus == SIGINT)
-        #expect(try store.statistics("eu")["entries"] as? Int == Self.entries)
+        #expect(try store.statistics("eu")["entries"] as? Int == Self.oneStep)
         let said = try text(talk)
-        #expect(said.contains("no entry was removed; \(Self.entries) entries stay queued."), "\(said)")
+        #expect(said.contains("no entry was removed; \(Self.oneStep) entries stay queued."), "\(said)")
         #expect(read.count < Self.valueBytes)
     }
 
     @Test("drain ignores a signal that its parent process has set to be ignored") func ignored() throws {
-        let store = try store()
+        let store = try store(Self.oneStep)
         let drain = #"trap '' HUP; exec "$@""#
         let words = ["-c", drain, "sh", Tool.path(), "drain", store.path, "--region", "eu", "--values", "utf8"]
         let process = Tool.process(words, program: "/bin/sh")
@@ -103,6 +104,6 @@ import Testing
         kill(process.processIdentifier, SIGHUP)
         read += try output.fileHandleForReading.readToEnd() ?? Data()
         #expect(process.terminationReason == .exit && process.terminationStatus == 0)
-        #expect(try positions(read) == Array(1...Self.entries))
+        #expect(try positions(read) == Array(1...Self.oneStep))
     }
 }

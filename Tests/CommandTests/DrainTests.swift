@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("holdfast drain") struct DrainTests {
+@Suite("holdfast drain", .throttled) struct DrainTests {
     private static let entries = 2000
 
     private func store(_ entries: Int = Self.entries) throws -> ToolStore {

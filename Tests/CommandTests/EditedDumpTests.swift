@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A dump that was edited by hand") struct EditedDumpTests {
+@Suite("A dump that was edited by hand", .throttled) struct EditedDumpTests {
     /// Edits of the trailer: a name, the original text and its replacement.
     private static let trailers: [(name: String, from: String, to: String)] = [
         ("beyond the queue", "[]", #"[{"region":"eu","last":18446744073709551615}]"#),

@@ -1,10 +1,11 @@
 import Foundation
 import Holdfast
 import HoldfastTesting
+import TestSupport
 import Testing
 import TextFormats
 
-@Suite("An entry as JSON text") struct EntryTextTests {
+@Suite("An entry as JSON text", .throttled) struct EntryTextTests {
     /// Bytes of every kind: letters, characters with an escape, longer characters, and some that are not UTF-8.
     private static func bytes(_ random: inout SplitMix64) -> [UInt8] {
         let odd = ["\"", "\\", "\n", "\r", "\t", "\0", "\u{1F}", "\u{7F}", "\u{80}", "\u{9F}", "\u{A0}", "é", "€", "😀"]
@@ -43,7 +44,7 @@ import TextFormats
         }
     }
 
-    @Test("each member has its exact text, whatever the bytes are", arguments: 1...4 as ClosedRange<UInt64>)
+    @Test("each member has its exact text, whatever the bytes are", arguments: Rounds.seeds(1, thorough: 4))
     func members(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         for _ in 0..<300 {

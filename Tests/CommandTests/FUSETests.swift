@@ -10,7 +10,9 @@ import Testing
     .enabled(
         if: getuid() == 0 && FileManager.default.isWritableFile(atPath: "/dev/fuse"),
         "Only root can mount one, where there is /dev/fuse."
-    )
+    ),
+    .throttled,
+    .needsPython
 )
 struct FUSETests {
     /// Runs a command while a directory is an empty FUSE file system, in which no file can be created.
@@ -52,7 +54,7 @@ struct FUSETests {
         let directory = try TemporaryDirectory()
         let words = [type, directory.path, Tool.path(), "init", directory.path, "--local", "us", "--regions", "us,eu"]
         return try Tool.run(
-            ["--mount", "python3", "-c", Self.script] + words,
+            ["--mount", Tool.python, "-c", Self.script] + words,
             program: "/usr/bin/unshare",
             environment: environment
         )

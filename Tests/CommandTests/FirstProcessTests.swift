@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The tool as the first process of a container") struct FirstProcessTests {
+@Suite("The tool as the first process of a container", .throttled) struct FirstProcessTests {
     /// Starts the tool as process 1, and sends it a signal after its first output.
     private func status(of words: [String], endedBy signal: Int32) throws -> Int32 {
         // A parent such as nohup makes its children ignore signals.

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The first help screen") struct FirstScreenTests {
+@Suite("The first help screen", .throttled) struct FirstScreenTests {
     @Test("the example that 'holdfast' prints runs as typed, line after line, in an empty folder") func example() throws
     {
         let screen = try Tool.run([])

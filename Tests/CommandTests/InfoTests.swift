@@ -2,7 +2,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("holdfast info") struct InfoTests {
+@Suite("holdfast info", .throttled) struct InfoTests {
     @Test("info shows the deployment's settings, in JSON with the names that simulate and the node read")
     func settings() throws {
         let store = try ToolStore()

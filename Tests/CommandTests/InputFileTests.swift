@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Input files of the tool") struct InputFileTests {
+@Suite("Input files of the tool", .throttled) struct InputFileTests {
     private let store: ToolStore
 
     init() throws { store = try ToolStore() }

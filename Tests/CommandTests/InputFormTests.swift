@@ -1,6 +1,7 @@
 import Foundation
 import Holdfast
 import HoldfastTesting
+import TestSupport
 import Testing
 
 @testable import TextFormats
@@ -25,7 +26,7 @@ func readInput(_ input: [UInt8], pieces: Int = .max) throws -> (writes: [Outstan
     }
 }
 
-@Suite("Forms of a write in the input") struct InputFormTests {
+@Suite("Forms of a write in the input", .throttled) struct InputFormTests {
     private static let objects = (1...3).map { number in
         #"{"origin":"us-east-1","incarnation":1,"sequence":\#(number),"key":"user:7","value":"Zoë, {paid} [12.50] 😀"}"#
     }

@@ -6,7 +6,7 @@ import Testing
 @testable import HoldfastTool
 @testable import TextFormats
 
-@Suite("Input of the tool") struct InputTests {
+@Suite("Input of the tool", .throttled) struct InputTests {
     private func line(_ sequence: Int, _ value: String, incarnation: Int? = 0) -> String {
         let life = incarnation.map { #""incarnation":\#($0),"# } ?? ""
         return #"{"origin":"us",\#(life)"sequence":\#(sequence),"key":"k","value":"\#(value)"}"# + "\n"

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Links and limits of a store's files") struct LinkTests {
+@Suite("Links and limits of a store's files", .throttled) struct LinkTests {
     @Test(
         "a symbolic link in place of a store's file is not followed, but refused and reported",
         arguments: ["reserve", "lock.mdb"],

@@ -35,7 +35,7 @@ private struct StandingDump {
     }
 }
 
-@Suite("A dump of a store in use") struct LiveDumpTests {
+@Suite("A dump of a store in use", .throttled) struct LiveDumpTests {
     /// Lines whose values cannot be compressed.
     ///
     /// So a dump blocks before it has read all of them.
@@ -95,7 +95,7 @@ private struct StandingDump {
     @Test("a dump fails if a region was removed before it read the region's entries") func removed() async throws {
         let store = try heldUp()
         let dump = try StandingDump(store)
-        let controller = try await RegionFailoverController.open(at: store.path)
+        let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
         try await controller.configure(FailoverConfiguration(local: "us", regions: ["us", "ap"]), force: true)
         await controller.close()
         #expect(try isRefused(dump, "removed"))
@@ -128,7 +128,10 @@ private struct StandingDump {
 
     @Test(
         "a loaded dump counts entries as acknowledged that were acknowledged during the dump, even printed ones",
-        arguments: [(through: 10, lost: false), (200, false), (300, false), (200, true), (151, true)]
+        arguments: Rounds.sample(
+            [(through: 10, lost: false), (200, false), (300, false), (200, true), (151, true)],
+            step: 2
+        )
     )
     func acknowledged(through: Int, isGapKnown: Bool) throws {
         let source = try ToolStore()

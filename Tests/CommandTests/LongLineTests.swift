@@ -7,13 +7,16 @@ import Testing
 
 @testable import HoldfastTool
 
-@Suite("Long lines that the tool prints", .serialized) struct LongLineTests {
+@Suite("Long lines that the tool prints", .serialized, .throttled) struct LongLineTests {
     /// Printed as text, a byte of 1 takes six characters.
     ///
     /// So the line with such a text is longer than the one with the largest value as hex.
     @Test(
         "the tool can read every line that it prints, however long",
-        arguments: [("utf8", 6 << 20), ("hex", OutstandingWrite.valueSizeMax)]
+        arguments: [
+            ("utf8", Rounds.count(384 << 10, thorough: 6 << 20)),
+            ("hex", Rounds.count(1 << 20, thorough: OutstandingWrite.valueSizeMax)),
+        ]
     )
     func long(form: String, bytes: Int) async throws {
         let made = try ToolStore()

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The records of lost entries") struct LostTests {
+@Suite("The records of lost entries", .throttled) struct LostTests {
     /// A store that dropped its oldest entries, has a block with a flipped byte, and has lost a region with its queue.
     private func store() async throws -> ToolStore {
         let store = try ToolStore("--limit-entries", "700", "--overflow", "dropOldest")
@@ -12,7 +12,7 @@ import Testing
             #"{"origin":"us","incarnation":0,"sequence":\#($0),"key":"k","value":"\#(UUID())"}"# + "\n"
         }
         try store.run("append", "--region", "eu", "--region", "ap", "--batch", "100", input: input.joined())
-        let controller = try await RegionFailoverController.open(at: store.path)
+        let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
         try await controller.configure(FailoverConfiguration(local: "us", regions: ["us", "eu"]), force: true)
         await controller.close()
         let file = URL(fileURLWithPath: store.path + "/data.mdb")

@@ -5,7 +5,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("Memory use of verbs", .serialized) struct MemoryTests {
+@Suite("Memory use of verbs", .serialized, .throttled) struct MemoryTests {
     private let region: RegionID = "eu"
 
     /// Runs the tool with a limit of `kibibytes` on its data segment.
@@ -15,7 +15,7 @@ import Testing
     }
 
     private func open(_ path: String) async throws -> ReplayStore {
-        try await ReplayStore.open(path, .existing, options: StoreOptions(mapSizeBytes: 4 << 30)) {
+        try await ReplayStore.open(path, .existing, options: .testing(mapSizeBytes: 4 << 30)) {
             (_) throws(HoldfastError) in
             ()
         }.0

@@ -8,7 +8,7 @@ import Testing
 
 @testable import HoldfastTool
 
-@Suite("Reading a queue while its small blocks are merged") struct MergedLookTests {
+@Suite("Reading a queue while its small blocks are merged", .throttled) struct MergedLookTests {
     /// Runs `body` on a thread of its own, since it waits for this task.
     private func besides<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
         try await withCheckedThrowingContinuation { waiting in
@@ -20,7 +20,7 @@ import Testing
     func whole(isReverse: Bool) async throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("store")
-        var options = StoreOptions(compressionLevel: 0, mapSizeBytes: 1 << 30, logger: .silent)
+        var options = StoreOptions.testing(compressionLevel: 0, logger: .silent)
         // The first 1,400 writes fit into one file of the journal, and take more than one look.
         options.journalFileBytes = 6 << 20
         let controller = try await RegionFailoverController.create(

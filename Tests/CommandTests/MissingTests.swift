@@ -7,7 +7,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("Missing blocks") struct MissingTests {
+@Suite("Missing blocks", .throttled) struct MissingTests {
     @Test(
         "every verb that lists entries reports a missing block, and prints the remaining entries",
         arguments: [[1], [1, 11], [51], [91], [1, 51, 91]] as [[UInt64]]

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A store whose directory moves while it is open") struct MovedStoreTests {
+@Suite("A store whose directory moves while it is open", .throttled) struct MovedStoreTests {
     @Test("the error for a moved store does not advise to create a new one at the old path") func advice() throws {
         let store = try ToolStore()
         let process = Tool.process(["append", store.path, "--region", "eu", "--print-acks", "--batch", "1"])

@@ -6,7 +6,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("A region's row that is older than its queue") struct OldRowTests {
+@Suite("A region's row that is older than its queue", .throttled) struct OldRowTests {
     @Test("every verb that relies on an outdated region row reports it, and prints the entries that the row covers")
     func told() throws {
         let store = try ToolStore()

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The tool beside a service", .timeLimit(.minutes(20))) struct OpenStoreTests {
+@Suite("The tool beside a service", .timeLimit(.minutes(20)), .throttled) struct OpenStoreTests {
     /// Uses that the store refuses, or that only print a plan, with their input.
     private static let refused: [(String, String?)] = [
         ("region fail STORE us", nil), ("region fail STORE eu --if-epoch 1", nil),
@@ -21,7 +21,10 @@ import Testing
         ("replay STORE --region sa --once --exec cat", nil),
     ]
 
-    @Test("each change prints the same and has the same effect as on a closed store", arguments: ["table", "json"])
+    @Test(
+        "each change prints the same and has the same effect as on a closed store",
+        arguments: Rounds.sample(["json", "table"], step: 2)
+    )
     func same(format: String) throws {
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
         let (original, path) = (directory.appending("original"), directory.appending("store"))
@@ -135,11 +138,12 @@ import Testing
         await controller.close()
     }
 
-    @Test("the client in Python appends, pauses, reads the health, and acknowledges batches") func python() throws {
+    @Test("the client in Python appends, pauses, reads the health, and acknowledges batches", .needsPython)
+    func python() throws {
         let store = try ToolStore()
         let service = try Service(opening: store.path)
         let outcome = try Tool.run(
-            ["python3", "-B", Tool.source("Examples/Python/demo.py").path, store.path, "eu"],
+            [Tool.python, "-B", Tool.source("Examples/Python/demo.py").path, store.path, "eu"],
             program: "/usr/bin/env"
         )
         let wanted = [

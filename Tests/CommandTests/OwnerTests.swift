@@ -7,7 +7,8 @@ import Testing
 /// Only root can create a file and give it to another user.
 @Suite(
     "Files that root creates in a service's store",
-    .enabled(if: getuid() == 0, "Only root can give files to somebody else.")
+    .enabled(if: getuid() == 0, "Only root can give files to somebody else."),
+    .throttled
 )
 struct OwnerTests {
     private static let service = 65_534

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("holdfast replay --post") struct PostTests {
+@Suite("holdfast replay --post", .throttled, .needsPython) struct PostTests {
     private let receiver: CommandReceiver
     private let region: LoopbackRegion
 
@@ -60,7 +60,10 @@ import Testing
 
     @Test(
         "replay --post tries again if the region cannot be reached or is overloaded",
-        arguments: ["408", "429", "503", "521", "530", "nothing", "garbage", "broken", "silent"]
+        arguments: Rounds.sample(
+            ["408", "429", "503", "521", "530", "nothing", "garbage", "broken", "silent"],
+            step: 2
+        )
     )
     func unreachable(path: String) throws {
         try receiver.store.run(

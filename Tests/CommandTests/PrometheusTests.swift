@@ -10,7 +10,7 @@ import Testing
 @testable import TextFormats
 
 /// The output of `info --format prometheus`, as the parser of the Python client reads it.
-@Suite("The metrics of a store") struct PrometheusTests {
+@Suite("The metrics of a store", .throttled) struct PrometheusTests {
     struct Sample: Decodable, Hashable {
         var name: String
         var type: String
@@ -20,9 +20,8 @@ import Testing
     }
 
     private func parse(_ text: String) throws -> [Sample] {
-        let python = ProcessInfo.processInfo.environment["HOLDFAST_PYTHON"] ?? "python3"
-        let script = Tool.source("Tests/CommandTests/read_metrics.py").path
-        let read = try Tool.run([python, script], input: text, program: "/usr/bin/env")
+        let script = Tool.source("Tests/CommandTests/Scripts/read_metrics.py").path
+        let read = try Tool.run([Tool.python, script], input: text, program: "/usr/bin/env")
         try #require(read.status == 0, "\(read.talk)")
         return try read.lines.map { try JSONDecoder().decode(Sample.self, from: Data($0.utf8)) }
     }
@@ -38,7 +37,8 @@ import Testing
         return store
     }
 
-    @Test("the Prometheus metrics agree with holdfast queues") func agrees() throws {
+    @Test("the Prometheus metrics agree with holdfast queues", .integration(needs: "Python's prometheus_client"))
+    func agrees() throws {
         let store = try filled()
         let text = try store.run("info", "--format", "prometheus").output
         let samples = try parse(text)
@@ -89,7 +89,10 @@ import Testing
         #expect(texts[0].filter { $0.hasPrefix("# HELP") }.count == types.count)
     }
 
-    @Test("the Prometheus metrics escape special characters in labels") func escapes() throws {
+    @Test(
+        "the Prometheus metrics escape special characters in labels",
+        .integration(needs: "Python's prometheus_client")
+    ) func escapes() throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("a\"b\\c\nd é")
         #expect(try Tool.run(["init", path, "--local", "us", "--regions", "us"]).status == 0)
@@ -114,7 +117,10 @@ import Testing
         #expect(!value(try store.run("info", "--format", "prometheus").output))
     }
 
-    @Test("info prints every documented metric that a store can know, with the documentation's text")
+    @Test(
+        "info prints every documented metric that a store can know, with the documentation's text",
+        .integration(needs: "Python's prometheus_client")
+    )
     func complete() throws {
         let samples = try parse(try filled().run("info", "--format", "prometheus").output)
         // Only the process that has the store open knows these.

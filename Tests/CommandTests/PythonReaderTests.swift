@@ -5,13 +5,14 @@ import TestSupport
 import Testing
 
 /// `read_store.py` was written only from the article "On-disk format", with the packages lmdb, zstandard and xxhash.
-@Suite("A reader of the store in Python") struct PythonReaderTests {
-    /// A Python that has the three packages: the one of `Tools/test`, or the one in the PATH.
-    private static let python = ProcessInfo.processInfo.environment["HOLDFAST_PYTHON"] ?? "python3"
-
+@Suite(
+    "A reader of the store in Python",
+    .throttled,
+    .integration(needs: "Python's lmdb, xxhash and zstandard, and unicode-data")
+) struct PythonReaderTests {
     private func compare(_ store: ToolStore) throws {
-        let script = Tool.source("Tests/CommandTests/read_store.py").path
-        let read = try Tool.run([Self.python, script, store.path], program: "/usr/bin/env")
+        let script = Tool.source("Tests/CommandTests/Scripts/read_store.py").path
+        let read = try Tool.run([Tool.python, script, store.path], program: "/usr/bin/env")
         try #require(read.status == 0, "\(read.talk)")
         let dump = try store.run("dump", "--entries-only")
         #expect(dump.status == 0)
@@ -19,7 +20,7 @@ import Testing
         // Compare one pair of lines, so that a failure does not print two complete stores.
         let different = zip(read.lines, dump.lines).first { $0 != $1 }
         #expect(different?.0 == different?.1)
-        let digest = try Tool.run([Self.python, script, "--digest", store.path], program: "/usr/bin/env")
+        let digest = try Tool.run([Tool.python, script, "--digest", store.path], program: "/usr/bin/env")
         #expect(digest.status == 0, "\(digest.talk)")
         let printed = try #require(try object(try store.run("digest", "--format", "json").output)?["digest"] as? String)
         #expect(digest.lines == [printed])
@@ -93,7 +94,7 @@ import Testing
         let controller = try await RegionFailoverController.create(
             at: directory.appending("store"),
             configuration: FailoverConfiguration(local: "us", regions: ["us", "eu", "ap"]),
-            options: StoreOptions(mapSizeBytes: 1 << 30)
+            options: .testing()
         )
         var sequence: UInt64 = 0
         for _ in 0..<60 {

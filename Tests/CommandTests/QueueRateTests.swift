@@ -2,11 +2,12 @@ import Holdfast
 import HoldfastTesting
 import ReplayFormat
 import ReplayStore
+import TestSupport
 import Testing
 
 @testable import HoldfastTool
 
-@Suite("The rates of the live view") struct QueueRateTests {
+@Suite("The rates of the live view", .throttled) struct QueueRateTests {
     private func statistics(_ accepted: UInt64, _ acknowledged: UInt64, number: UInt32 = 1) -> QueueStatistics {
         var row = RegionRow(number: number)
         row.counters.accepted = accepted

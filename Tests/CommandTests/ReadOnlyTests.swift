@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A read-only directory") struct ReadOnlyTests {
+@Suite("A read-only directory", .throttled) struct ReadOnlyTests {
     /// A store in which every read verb finds something to print.
     private static func filled() throws -> ToolStore {
         let store = try ToolStore("--limit-entries", "50", "--overflow", "dropOldest")

@@ -2,7 +2,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("A region that refuses every write") struct RefusingRegionTests {
+@Suite("A region that refuses every write", .throttled) struct RefusingRegionTests {
     private func refusing(_ receiver: CommandReceiver) throws -> Tool.Outcome {
         try receiver.run("[ ! -e refuse ] || { echo 'token expired' >&2; exit 1; }; cat >> received", "--once")
     }

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The plan of a failover") struct RegionPlanTests {
+@Suite("The plan of a failover", .throttled) struct RegionPlanTests {
     private func rows(_ plan: [String: Any]) throws -> [[String: Any]] {
         try #require(plan["regions"] as? [[String: Any]])
     }
@@ -32,7 +32,7 @@ import Testing
 
     @Test("if no region can lead, the plan names the command that lets a silent one lead") func silent() async throws {
         let store = try ToolStore("--suspect-after-ms", "1", "--tiers", "us,ap")
-        let controller = try await RegionFailoverController.open(at: store.path)
+        let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
         while controller.statuses.contains(where: { $0.state == .healthy }) { try await controller.tick() }
         await controller.close()
         let refused = try store.run("region fail", "us")

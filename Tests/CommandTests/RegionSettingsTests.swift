@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Settings of a region") struct RegionSettingsTests {
+@Suite("Settings of a region", .throttled) struct RegionSettingsTests {
     private func limits(_ store: ToolStore, _ region: String) throws -> [String: Any] {
         let rows = try store.run("region limits", region, "--format", "jsonl").lines.compactMap { try object($0) }
         return try #require(rows.first { $0["region"] as? String == region })

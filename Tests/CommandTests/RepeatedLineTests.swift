@@ -1,7 +1,7 @@
 import TestSupport
 import Testing
 
-@Suite("A line whose write is queued already") struct RepeatedLineTests {
+@Suite("A line whose write is queued already", .throttled) struct RepeatedLineTests {
     private func line(_ sequence: Int, _ value: String, _ more: String = "") -> String {
         #"{"origin":"us","incarnation":0,"sequence":\#(sequence),"key":"k","value":"\#(value)"\#(more)}"# + "\n"
     }

@@ -4,10 +4,8 @@ import TestSupport
 import Testing
 
 /// A process that has LMDB's environment open keeps its table of readers, even if the data file is replaced.
-@Suite("Replacing a data file that a reader has open") struct ReplacedDataTests {
-    /// A Python with the package lmdb: the one of `Tools/test`, or the one in the PATH.
-    private static let python = ProcessInfo.processInfo.environment["HOLDFAST_PYTHON"] ?? "python3"
-
+@Suite("Replacing a data file that a reader has open", .throttled, .integration(needs: "Python's lmdb"))
+struct ReplacedDataTests {
     /// Prints the digest of all pairs in one transaction, and prints it again after each line of input.
     private static let script = """
         import hashlib, lmdb, sys
@@ -33,7 +31,7 @@ import Testing
         private let first: String
 
         init(_ store: ToolStore) throws {
-            process = Tool.process([python, "-c", script, store.path], program: "/usr/bin/env")
+            process = Tool.process([Tool.python, "-c", script, store.path], program: "/usr/bin/env")
             process.standardInput = input
             process.standardOutput = output
             try process.run()

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Dead letters with newer writes of their key") struct ReplacedLetterTests {
+@Suite("Dead letters with newer writes of their key", .throttled) struct ReplacedLetterTests {
     /// A queue whose first four writes are dead letters, and whose replay is paused: the region was broken for a moment.
     ///
     /// `keys`: The key of each write. `valueBytes`: The size of each value, which begins with the write's number.
@@ -35,7 +35,10 @@ import Testing
         #expect(outcome.status == 0, "\(command): \(outcome.talk)")
     }
 
-    @Test("the advice after a refused retry leaves the newest value of each key in the region", arguments: 1...5)
+    @Test(
+        "the advice after a refused retry leaves the newest value of each key in the region",
+        arguments: Rounds.seeds(2, thorough: 5)
+    )
     func newest(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         // The first write surely has a later one.

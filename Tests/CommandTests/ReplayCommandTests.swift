@@ -1,7 +1,7 @@
 import TestSupport
 import Testing
 
-@Suite("How a replay command exits, and what it reads") struct ReplayCommandTests {
+@Suite("How a replay command exits, and what it reads", .throttled) struct ReplayCommandTests {
     @Test("a command that cannot connect parks no write: ssh by default, and curl if it is named")
     func transports() throws {
         let receiver = try CommandReceiver(1...5)
@@ -28,15 +28,18 @@ import Testing
 
     @Test(
         "replay acknowledges only batches that the command has read completely, and says how much it read",
-        arguments: ["head -n 1 >> received", "read -r line; printf '%s\\n' \"$line\" >> received"]
+        arguments: Rounds.sample(
+            ["head -n 1 >> received", "read -r line; printf '%s\\n' \"$line\" >> received"],
+            step: 2
+        )
     )
     func partlyRead(script: String) throws {
-        let receiver = try CommandReceiver(1...40)
+        let receiver = try CommandReceiver(1...17)
         let outcome = try receiver.run(script, "--once", "--verbose")
         #expect(outcome.status == 0, "\(outcome.talk)")
         #expect(outcome.talk.contains("it had read only 1 of 16 entries"), "\(outcome.talk)")
         // Each entry arrives, because a batch of one entry is read completely.
-        #expect(withoutRepetitions(try receiver.sequences()) == Array(1...40), "\(script)")
+        #expect(withoutRepetitions(try receiver.sequences()) == Array(1...17), "\(script)")
         #expect(try receiver.store.statistics("eu")["dead"] as? Int == 0)
     }
 

@@ -4,7 +4,7 @@ import Testing
 
 @testable import HoldfastTool
 
-@Suite("The end of holdfast replay and of its commands", .timeLimit(.minutes(5))) struct ReplayEndTests {
+@Suite("The end of holdfast replay and of its commands", .timeLimit(.minutes(5)), .throttled) struct ReplayEndTests {
     @Test("after a signal, a send that hangs gets five more seconds, and its entries stay queued") func hanging() throws
     {
         let receiver = try CommandReceiver(1...100)
@@ -37,7 +37,8 @@ import Testing
         }
     }
 
-    @Test("as process 1 of a container, replay removes the processes that its commands leave behind") func orphans()
+    @Test("as process 1 of a container, replay removes the processes that its commands leave behind", .needsPython)
+    func orphans()
         throws
     {
         let receiver = try CommandReceiver(1...3)
@@ -49,7 +50,7 @@ import Testing
             """
         let command = "cat > /dev/null; (sleep 0.5 &)"
         let arguments = ["replay", receiver.store.path, "--region", "eu", "--exec", command]
-        let process = Tool.process(["python3", "-c", script, Tool.path()] + arguments, program: "/usr/bin/env")
+        let process = Tool.process([Tool.python, "-c", script, Tool.path()] + arguments, program: "/usr/bin/env")
         process.standardError = FileHandle.nullDevice
         process.standardOutput = FileHandle.nullDevice
         try process.run()

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Messages of holdfast replay") struct ReplayTellingTests {
+@Suite("Messages of holdfast replay", .throttled) struct ReplayTellingTests {
     /// The JSON objects on standard error.
     private func told(_ outcome: Tool.Outcome) throws -> [[String: Any]] {
         try outcome.talk.split(separator: "\n").compactMap { try object(String($0)) }

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("holdfast replay") struct ReplayVerbTests {
+@Suite("holdfast replay", .throttled) struct ReplayVerbTests {
     /// A command that fails once in each of four ways, and then in one of six runs.
     ///
     /// The seed, the batch and the number of the run decide which runs fail.

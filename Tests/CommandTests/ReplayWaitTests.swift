@@ -2,7 +2,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("A replay that waits") struct ReplayWaitTests {
+@Suite("A replay that waits", .throttled) struct ReplayWaitTests {
     /// Appends one write; false if another process keeps the store open for too long.
     private func append(_ sequence: Int, to store: ToolStore) throws -> Bool {
         try store.run("append", "--region", "eu", input: ToolStore.lines(sequence...sequence)).status == 0

@@ -1,9 +1,10 @@
 import HoldfastTesting
+import TestSupport
 import Testing
 
 @testable import HoldfastTool
 
-@Suite("Short texts in tables") struct ShortTextTests {
+@Suite("Short texts in tables", .throttled) struct ShortTextTests {
     @Test("a duration takes at most six columns, and a share at most six") func widths() {
         var random = SplitMix64(seed: 7)
         let values = (0..<10_000).map { _ in

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The scenario language of holdfast simulate") struct SimulateTests {
+@Suite("The scenario language of holdfast simulate", .throttled) struct SimulateTests {
     static let words: Set<String> = [
         "configure", "heartbeat", "tick", "demoteAndPromote", "readmit", "switchover", "append", "acknowledge", "drain",
         "pause", "resume", "clearResync", "role", "state", "pending", "history", "epoch",

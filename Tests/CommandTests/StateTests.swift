@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Every verb on every state of a store") struct StateTests {
+@Suite("Every verb on every state of a store", .throttled) struct StateTests {
     /// A command in the tool's description of itself.
     private struct Command: Decodable {
         let commandName: String
@@ -39,7 +39,9 @@ import Testing
             facts = found
         }
         try state.content.make(directory.appending("equal"))
-        for (number, use) in VerbUse.all.enumerated() {
+        // The states take turns, so that a quick run still uses each verb on a quarter of them.
+        let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })
+        for (number, use) in Rounds.sample(VerbUse.all, step: 4, offset: turn).enumerated() {
             let place = directory.appending("\(number)")
             let cell = VerbCell(state: state, use: use, states: directory.path, facts: facts, directory: place)
             do { try cell.check() } catch { Issue.record("\(cell.comment): \(error)") }

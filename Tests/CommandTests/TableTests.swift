@@ -3,7 +3,7 @@ import Testing
 
 @testable import HoldfastTool
 
-@Suite("The tables of the tool") struct TableTests {
+@Suite("The tables of the tool", .throttled) struct TableTests {
     @Test("columns are aligned, also after wide characters and combining marks") func aligned() throws {
         let store = try ToolStore()
         let keys = ["目録", "e\u{301}tat", "plain-key"]

@@ -4,7 +4,7 @@ import Testing
 
 @testable import HoldfastTool
 
-@Suite("Times on the command line") struct TypedTimeTests {
+@Suite("Times on the command line", .throttled) struct TypedTimeTests {
     private static let noon: Int64 = 1_797_768_000_000
 
     private func point(_ text: String) throws -> Int64? {

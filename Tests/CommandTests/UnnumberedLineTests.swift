@@ -2,7 +2,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Lines without an identity") struct UnnumberedLineTests {
+@Suite("Lines without an identity", .throttled) struct UnnumberedLineTests {
     private func lines(_ numbers: ClosedRange<Int>) -> String {
         numbers.map { #"{"key":"k\#($0)","value":"v\#($0)"}"# + "\n" }.joined()
     }

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("An upgrade") struct UpgradeTests {
+@Suite("An upgrade", .throttled) struct UpgradeTests {
     @Test("an upgrade of a store in the newest format does nothing, and names both versions") func nothing() throws {
         let store = try ToolStore()
         let plan = try store.run("upgrade", "--format", "table")
@@ -20,7 +20,7 @@ import Testing
 
     @Test("an upgrade is refused while the store is open") func inUse() async throws {
         let store = try ToolStore()
-        let controller = try await RegionFailoverController.open(at: store.path)
+        let controller = try await RegionFailoverController.open(at: store.path, options: .testing())
         #expect(try store.run("upgrade", "--wait", "0s").status == 75)
         await controller.close()
         #expect(try store.run("upgrade").status == 0)

@@ -107,7 +107,7 @@ struct VerbCell {
             directory=$1; shift; "$@"; status=$?
             cp -a "$directory/disk/store" "$directory/left"; exit $status
             """
-        let words = ["-c", script, Tool.path("KillWorker"), directory, Tool.path()] + arguments
+        let words = ["-c", script, Tool.worker, directory, Tool.path()] + arguments
         let outcome = try MountedDisk.tmpfs.run(in: directory, "/bin/sh", words, input: use.input)
         try FileManager.default.moveItem(atPath: directory + "/left", toPath: store)
         return outcome

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Verbs of the tool") struct VerbTests {
+@Suite("Verbs of the tool", .throttled) struct VerbTests {
     @Test("the exit code says what kind of failure it was") func exitCodes() throws {
         let store = try ToolStore()
         let missing = store.directory.appending("nope")
@@ -74,6 +74,9 @@ import Testing
         holder.waitUntilExit()
         #expect(holder.terminationStatus == 0)
     }
+
+    @Test("with the default settings, an open store refuses a second writer, and allows readers", .defaultSettings)
+    func inUseWithDefaults() throws { try inUse() }
 
     @Test("append prints one acknowledgement for each commit, in the form that scripts rely on")
     func acknowledgements() throws {
@@ -176,6 +179,9 @@ import Testing
         let more = try Tool.run(["append", copy, "--region", "eu", "--print-acks"], input: ToolStore.lines(600...601))
         #expect(more.output.contains(#""accepted":1,"duplicates":1"#))
     }
+
+    @Test("with the default settings, dump and load preserve every byte", .defaultSettings)
+    func dumpAndLoadWithDefaults() throws { try dumpAndLoad() }
 
     @Test("a load that fails leaves no files behind") func incompleteLoad() throws {
         let store = try ToolStore()

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A verb that finds the store in use") struct WaitTests {
+@Suite("A verb that finds the store in use", .throttled) struct WaitTests {
     /// A process that has the store open until its input ends.
     private struct Holder {
         let process: Program

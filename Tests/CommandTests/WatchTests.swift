@@ -9,7 +9,7 @@ import Testing
 @testable import HoldfastTool
 @testable import TextFormats
 
-@Suite("Watching the queues") struct WatchTests {
+@Suite("Watching the queues", .throttled) struct WatchTests {
     @Test("without a terminal, queues --watch prints one line for each region at each read") func lines() throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...300))
@@ -117,9 +117,9 @@ import Testing
     private func watch(_ action: String, _ store: ToolStore, _ more: [String] = [], term: String = "xterm") throws
         -> Ending
     {
-        let script = Tool.source("Tests/CommandTests/watch_terminal.py").path
+        let script = Tool.source("Tests/CommandTests/Scripts/watch_terminal.py").path
         let outcome = try Tool.run(
-            ["python3", script, action, Tool.path(), "queues", store.path, "--watch"] + more,
+            [Tool.python, script, action, Tool.path(), "queues", store.path, "--watch"] + more,
             program: "/usr/bin/env",
             environment: ["TERM": term, "LC_ALL": "C.UTF-8", "NO_COLOR": action == "resize" ? "1" : ""]
         )
@@ -129,6 +129,7 @@ import Testing
 
     @Test(
         "queues --watch restores the terminal, however it ends",
+        .needsPython,
         arguments: [
             ("q", 0), ("interrupt", 2), ("terminate", 15), ("stop", 0), ("resize", 0), ("none", 0),
         ]
@@ -154,7 +155,9 @@ import Testing
         if action == "resize" { #expect(!all.contains("\u{1B}[1m")) }
     }
 
-    @Test("queues --watch sends no escape codes to a terminal that does not support them") func dumb() throws {
+    @Test("queues --watch sends no escape codes to a terminal that does not support them", .needsPython) func dumb()
+        throws
+    {
         let ending = try watch("none", try ToolStore(), ["--count", "2", "--interval", "100ms"], term: "dumb")
         #expect(!(ending.first + ending.rest).contains("\u{1B}"))
         #expect((ending.first + ending.rest).contains(" eu entries=0 "))

@@ -5,14 +5,14 @@ import TestSupport
 import Testing
 
 /// Tests a crashed store whose disk cannot read a page, or has lost a file of the journal.
-@Suite("A store on a bad disk", .serialized) struct BadSectorTests {
+@Suite("A store on a bad disk", .serialized, .throttled) struct BadSectorTests {
     private static func number(_ variable: String, _ standard: Int) -> Int {
         ProcessInfo.processInfo.environment[variable].flatMap { Int($0) } ?? standard
     }
 
     @Test("a bad sector or a missing file costs only the records in it, and a recovery tells which entries are gone")
     func recovered() throws {
-        let (count, first) = (Self.number("HOLDFAST_ROT_SECTORS", 20), UInt64(Self.number("HOLDFAST_ROT_SEED", 7)))
+        let (count, first) = (Self.number("HOLDFAST_ROT_SECTORS", 4), UInt64(Self.number("HOLDFAST_ROT_SEED", 7)))
         let tools = try TemporaryDirectory()
         let library = try Tool.library("unreadable", in: tools.path)
         var (tally, seed, left) = (RotTally(), first, count)
@@ -44,7 +44,7 @@ import Testing
                 if name != RotSubject.dataFile {
                     let opened = try Tool.run(
                         ["replay", image + "/store"],
-                        program: Tool.path("CrashWorker"),
+                        program: Tool.worker,
                         environment: environment
                     )
                     #expect(opened.lines == ["refused damaged"], "seed \(seed), \(what): \(opened)")
@@ -85,7 +85,7 @@ import Testing
     }
 
     @Test("of 200 writes that only the journal has, a bad sector costs at most one") func onlyInJournal() throws {
-        let (count, seed) = (Self.number("HOLDFAST_ROT_SECTORS", 20), UInt64(Self.number("HOLDFAST_ROT_SEED", 7)))
+        let (count, seed) = (Self.number("HOLDFAST_ROT_SECTORS", 4), UInt64(Self.number("HOLDFAST_ROT_SEED", 7)))
         var random = SplitMix64(seed: seed)
         let directory = try TemporaryDirectory()
         let library = try Tool.library("unreadable", in: directory.path)

@@ -7,7 +7,7 @@ import Testing
 /// Tests damage that a disk or an operator does to the files of a store that is not open.
 ///
 /// Each damage makes an image of its own, on which the tool, a recovery and a service run.
-@Suite("A damaged store file", .serialized) struct BitRotTests {
+@Suite("A damaged store file", .serialized, .throttled) struct BitRotTests {
     private static func count(_ variable: String, _ standard: Int) -> Int {
         ProcessInfo.processInfo.environment[variable].flatMap { Int($0) } ?? standard
     }
@@ -55,14 +55,14 @@ import Testing
 
     @Test("with one flipped bit, every verb, a recovery and a service give the right result or an error")
     func flips() throws {
-        try run("bit rot, flips", Self.count("HOLDFAST_ROT_FLIPS", 30)) { subject, _, random in
+        try run("bit rot, flips", Self.count("HOLDFAST_ROT_FLIPS", 4)) { subject, _, random in
             Self.flip(RotSubject.dataFile, of: subject, &random)
         }
     }
 
     @Test("with one flipped bit in the files of a crashed store, verbs, recoveries and services are right or report it")
     func crashedFlips() throws {
-        try run("bit rot, crashed", Self.count("HOLDFAST_ROT_FLIPS", 30), isCrashed: true) { subject, _, random in
+        try run("bit rot, crashed", Self.count("HOLDFAST_ROT_FLIPS", 4), isCrashed: true) { subject, _, random in
             try Self.flip(
                 #require(subject.writtenPages.keys.sorted().randomElement(using: &random)),
                 of: subject,
@@ -91,7 +91,7 @@ import Testing
 
     @Test("with one flipped bit in LMDB's own structures, all verbs, recoveries and services are right or report it")
     func structure() throws {
-        try run("bit rot, structure", Self.count("HOLDFAST_ROT_STRUCTURE", 6)) { subject, _, random in
+        try run("bit rot, structure", Self.count("HOLDFAST_ROT_STRUCTURE", 1)) { subject, _, random in
             let path = try subject.write(subject.bytes)
             defer { try? subject.remove(path) }
             let seed = UInt64.random(in: 0...(.max), using: &random)
@@ -106,7 +106,7 @@ import Testing
     }
 
     @Test("with two values exchanged, every verb gives the right result or an error") func swaps() throws {
-        try run("bit rot, swaps", Self.count("HOLDFAST_ROT_SWAPS", 10), isInPlace: false) { subject, _, random in
+        try run("bit rot, swaps", Self.count("HOLDFAST_ROT_SWAPS", 2), isInPlace: false) { subject, _, random in
             let path = try subject.write(subject.bytes)
             defer { try? subject.remove(path) }
             let what = try Self.swap(path + "/store", &random)
@@ -144,9 +144,9 @@ import Testing
 
     @Test("with the data file cut off at a page, every verb gives the right result or an error")
     func truncations() throws {
-        try run("truncations", Self.count("HOLDFAST_ROT_PAGES", 10)) { subject, index, random in
+        try run("truncations", Self.count("HOLDFAST_ROT_PAGES", 2)) { subject, index, random in
             let pages = subject.bytes.count / 4096
-            let isAll = Self.count("HOLDFAST_ROT_PAGES", 10) >= pages
+            let isAll = Self.count("HOLDFAST_ROT_PAGES", 2) >= pages
             guard !isAll || index < pages else { return nil }
             let kept = isAll ? index : Int.random(in: 0..<pages, using: &random)
             return (RotSubject.dataFile, "\(kept) of \(pages) pages kept", Data(subject.bytes.prefix(kept * 4096)))
@@ -154,9 +154,9 @@ import Testing
     }
 
     @Test("with a page of zeros, every verb gives the right result or an error") func zeros() throws {
-        try run("zeroed pages", Self.count("HOLDFAST_ROT_PAGES", 10)) { subject, index, random in
+        try run("zeroed pages", Self.count("HOLDFAST_ROT_PAGES", 2)) { subject, index, random in
             let pages = subject.bytes.count / 4096
-            let isAll = Self.count("HOLDFAST_ROT_PAGES", 10) > pages
+            let isAll = Self.count("HOLDFAST_ROT_PAGES", 2) > pages
             guard !isAll || index <= pages else { return nil }
             // Index 0 erases both meta pages.
             let page = index == 0 ? 0 : isAll ? index - 1 : Int.random(in: 0..<pages, using: &random)

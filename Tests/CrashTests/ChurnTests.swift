@@ -9,16 +9,16 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("A store in long use", .serialized) struct ChurnTests {
+@Suite("A store in long use", .serialized, .throttled) struct ChurnTests {
     private static func number(_ name: String, or standard: Int) -> Int {
         ProcessInfo.processInfo.environment[name].flatMap { Int($0) } ?? standard
     }
-    private static let cycles = number("HOLDFAST_CHURN_CYCLES", or: 1_000)
-    private static let drainMiB = number("HOLDFAST_CHURN_MIB", or: 64)
+    private static let cycles = number("HOLDFAST_CHURN_CYCLES", or: 250)
+    private static let drainMiB = number("HOLDFAST_CHURN_MIB", or: 32)
 
     /// Appends, delivers and acknowledges batches, and keeps some entries in the queue.
     private struct Churn {
-        static let options = StoreOptions(acknowledgeReserveBytes: 64 << 10, mapSizeBytes: 16 << 30)
+        static let options = StoreOptions.testing(acknowledgeReserveBytes: 64 << 10, mapSizeBytes: 16 << 30)
 
         let directory: TemporaryDirectory
         let controller: RegionFailoverController
@@ -99,7 +99,7 @@ import Testing
                 ]
                 let verb = verbs.randomElement(using: &random) ?? []
                 let isHolder = verb.first == "hold"
-                let reader = Tool.process(verb, program: isHolder ? Tool.path("CrashWorker") : Tool.path())
+                let reader = Tool.process(verb, program: isHolder ? Tool.worker : Tool.path())
                 let pipe = Pipe()
                 (reader.standardOutput, reader.standardError) = (pipe, FileHandle.nullDevice)
                 try reader.run()

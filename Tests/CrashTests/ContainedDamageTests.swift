@@ -9,7 +9,7 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("Damaged blocks among undamaged ones") struct ContainedDamageTests {
+@Suite("Damaged blocks among undamaged ones", .throttled) struct ContainedDamageTests {
     private static let regions: [RegionID] = ["ap", "eu", "us"]
 
     /// A closed store with many blocks.
@@ -70,7 +70,7 @@ import Testing
 
     @Test(
         "damaged blocks are reported with region, positions and reason, and all other entries arrive in order",
-        arguments: 0..<12 as Range<UInt64>
+        arguments: Rounds.seeds(5, thorough: 12)
     )
     func contained(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

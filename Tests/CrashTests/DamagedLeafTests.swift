@@ -11,7 +11,7 @@ import Testing
 ///
 /// Opening a store reads every branch page. There are a thousand times as many leaf pages, and opening reads all of
 /// them only if the store was not closed in order.
-@Suite("A damaged leaf page on which LMDB ends the process") struct DamagedLeafTests {
+@Suite("A damaged leaf page on which LMDB ends the process", .throttled) struct DamagedLeafTests {
     /// A closed store, one of whose queues has many leaf pages.
     private func store(_ directory: TemporaryDirectory) async throws -> String {
         let path = directory.appending("store")
@@ -49,7 +49,7 @@ import Testing
         let directory = try TemporaryDirectory()
         let path = try await store(directory)
         let page = try damageLeaf(path)
-        let first = try Tool.run(["replay", path], program: Tool.path("CrashWorker"))
+        let first = try Tool.run(["replay", path], program: Tool.worker)
         #expect(first.isSignalled && first.lines.contains("open"), "\(first)")
         let bytes = try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb"))
         for _ in 0..<2 {
@@ -83,7 +83,7 @@ import Testing
             }
         }
         try #require(images.count > 300)
-        let opened = try Tool.run(["open"] + images, program: Tool.path("CrashWorker"))
+        let opened = try Tool.run(["open"] + images, program: Tool.worker)
         #expect(!opened.isSignalled && opened.lines.count == images.count, "\(opened.lines.count) of \(images.count)")
         #expect(opened.lines.contains { $0.hasPrefix("refused damaged") })
     }

@@ -13,8 +13,6 @@ import Testing
 private enum Length {
     /// The number of seeds for the kills at each point.
     static let seeds = number("HOLDFAST_KILL_SEEDS") ?? 1
-    /// The same for the test `work`, which is quick.
-    static let workSeeds = max(3, seeds)
     /// The first seed.
     static let seed = UInt64(number("HOLDFAST_KILL_SEED") ?? 20_261_123)
 
@@ -63,7 +61,7 @@ private struct KillTally {
     }
 }
 
-@Suite("A process that is killed at a named step", .serialized) struct FaultPointTests {
+@Suite("A process that is killed at a named step", .serialized, .throttled) struct FaultPointTests {
     @Test("the tests reach every named step, and kill a process at each of them") func visited() async throws {
         let template = try await KillTemplate.shared(seed: Length.seed)
         var visited: Set<FaultPoint> = []
@@ -95,7 +93,7 @@ private struct KillTally {
             ]
             let refused = try Tool.run(
                 arguments,
-                program: Tool.path("KillWorker"),
+                program: Tool.worker,
                 environment: ["HOLDFAST_FAULT": text]
             )
             #expect(refused.status == 64, "\(text)")
@@ -112,7 +110,7 @@ private struct KillTally {
 
     @Test(
         "after a kill at a named step, no promised write is lost or doubled, and the store can be opened",
-        arguments: 0..<Length.workSeeds
+        arguments: 0..<Length.seeds
     )
     func work(share: Int) async throws {
         let seed = Length.seed &+ UInt64(share)

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A process that is killed at a call that changes a file", .serialized) struct FileCallKillTests {
+@Suite("A process that is killed at a call that changes a file", .serialized, .throttled) struct FileCallKillTests {
     private static let kills =
         ProcessInfo.processInfo.environment["HOLDFAST_KILL_CALLS"].flatMap { Int($0) } ?? 24
 
@@ -18,7 +18,7 @@ import Testing
         func run(life: UInt64, _ library: String, _ environment: [String: String]) throws -> Tool.Outcome {
             try Tool.run(
                 ["work", store, journal, "\(seed)", "\(life)", "20", "leave"],
-                program: Tool.path("KillWorker"),
+                program: Tool.worker,
                 environment: environment.merging(["LD_PRELOAD": library]) { $1 }
             )
         }
@@ -76,7 +76,7 @@ import Testing
             #expect(try site.run(life: 0, library, environment).isSignalled)
             let again = try Tool.run(
                 ["work", site.store, site.journal, "1", "1", "1", "leave"],
-                program: Tool.path("KillWorker")
+                program: Tool.worker
             )
             #expect(again.status == 0, "call \(number): \(again.output)\(again.talk)")
         }

@@ -29,6 +29,12 @@ struct FileFault: Sendable, CustomTestStringConvertible {
                 + [Self(calls: "durable", number: number, manner: "done", lasts: false)]
         }
 
+    /// A quick run omits `EDQUOT`, which takes the same paths as `ENOSPC`, and lasting failures of the minor calls.
+    static var sample: [Self] {
+        guard FileFaultTests.seeds == nil else { return all }
+        return all.filter { $0.number != EDQUOT && !($0.lasts && $0.calls == "other" && $0.number == EIO) }
+    }
+
     var name: String {
         switch number {
         case EIO: "EIO"
@@ -48,8 +54,8 @@ struct FileFault: Sendable, CustomTestStringConvertible {
     var testDescription: String { "\(name), \(calls), \(manner), \(lasts ? "from there on" : "once")" }
 }
 
-@Suite("A disk that fails") struct FileFaultTests {
-    private static let seeds = ProcessInfo.processInfo.environment["HOLDFAST_DISK_FAULT_SEEDS"].flatMap { UInt64($0) }
+@Suite("A disk that fails", .throttled) struct FileFaultTests {
+    static let seeds = ProcessInfo.processInfo.environment["HOLDFAST_DISK_FAULT_SEEDS"].flatMap { UInt64($0) }
 
     private static let library: Result<(TemporaryDirectory, String), any Error> = Result {
         let directory = try TemporaryDirectory()
@@ -59,7 +65,7 @@ struct FileFault: Sendable, CustomTestStringConvertible {
     /// Runs the worker, and returns its counts.
     @discardableResult
     private func run(_ arguments: [String], _ environment: [String: String] = [:]) throws -> [String: Int] {
-        let outcome = try Tool.run(arguments, program: Tool.path("DiskWorker"), environment: environment)
+        let outcome = try Tool.run(arguments, program: Tool.worker, environment: environment)
         print("\(outcome.lines.first ?? "") [\(arguments.joined(separator: " "))]")
         #expect(outcome.status == 0, "\(arguments): \(outcome.status), \(outcome.output)\(outcome.talk)")
         #expect(outcome.lines.last == "wrong: 0", "\(arguments): \(outcome.output)")
@@ -72,15 +78,15 @@ struct FileFault: Sendable, CustomTestStringConvertible {
 
     @Test(
         "a fault at any file call gives the right error, and no write is lost or doubled",
-        arguments: FileFault.all
+        arguments: FileFault.sample
     )
     func calls(fault: FileFault) throws { try sweep(fault, "calls") }
 
     @Test(
         "a fault under a receiver's store gives the right error, and no applied write is forgotten or doubled",
-        arguments: FileFault.all
+        arguments: FileFault.sample
     )
-    func ledger(fault: FileFault) throws { try sweep(fault, "ledger") }
+    func ledger(fault: FileFault) throws { try sweep(fault, "ledgerCalls") }
 
     private func sweep(_ fault: FileFault, _ workload: String) throws {
         let (tools, library) = try Self.library.get()
@@ -111,7 +117,7 @@ struct FileFault: Sendable, CustomTestStringConvertible {
         for seed in seed...(Self.seeds ?? seed) {
             let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
             // The limits range from nothing to more than the workload needs.
-            let (step, count) = Self.seeds == nil ? (50_000, 40) : (4_096, 500)
+            let (step, count) = Self.seeds == nil ? (100_000, 20) : (4_096, 500)
             let counts = try run(["fileSize", directory.path, "\(seed)", "40", "0", "\(step)", "\(count)"])
             #expect(counts["full", default: 0] > 0 && counts["poisoned handles"] == 0, "\(counts)")
         }

@@ -4,7 +4,7 @@ import Platform
 import TestSupport
 import Testing
 
-@Suite("The file system of a store") struct FileSystemTests {
+@Suite("The file system of a store", .throttled) struct FileSystemTests {
     private let directory: TemporaryDirectory
     private var store: String { directory.appending("store") }
 
@@ -43,7 +43,7 @@ import Testing
             "HOLDFAST_FAULT": "\(FaultPoint.journalMake.rawValue):1",
         ]
         let work = ["work", store, directory.appending("promises"), "1", "0", "40", "leave"]
-        let outcome = try Tool.run(work, program: Tool.path("KillWorker"), environment: environment)
+        let outcome = try Tool.run(work, program: Tool.worker, environment: environment)
         #expect(outcome.isSignalled == isMade, "the worker is killed when it makes a journal: \(outcome.talk)")
     }
 
@@ -66,13 +66,13 @@ import Testing
         .enabled(if: overlayRefusal == nil, "\(overlayRefusal ?? "")")
     )
     func ledgerOnOverlay() throws {
-        let receive = #"printf 'us 1 1\n.\n' | "$3" "$1/whole/ledger""#
+        let receive = #"printf 'us 1 1\n.\n' | "$3" receive "$1/whole/ledger""#
         let outcome = try Self.onOverlay(directory, receive)
         #expect(outcome.status == 0 && outcome.lines == ["R", "A 1"], "\(outcome.output)\(outcome.talk)")
         #expect(outcome.talk.contains("/whole/ledger' is on overlayfs. Move it to a separate volume"))
     }
 
-    /// Runs a script in a new mount namespace with an overlay at `$1/whole`; `$2` is the tool, `$3` a receiver.
+    /// Runs a script in a new mount namespace with an overlay at `$1/whole`; `$2` is the tool, `$3` the worker.
     private static func onOverlay(_ directory: TemporaryDirectory, _ script: String) throws -> Tool.Outcome {
         let mounting = """
             PATH=$PATH:/sbin:/usr/sbin; mkdir "$1/memory" "$1/whole" && mount -t tmpfs none "$1/memory" \
@@ -82,7 +82,7 @@ import Testing
         let isolated = ["--mount"] + (getuid() == 0 ? [] : ["--user", "--map-root-user"])
         return try Tool.run(
             isolated + [
-                "sh", "-c", mounting + " && " + script, "sh", directory.path, Tool.path(), Tool.path("ReceiverWorker"),
+                "sh", "-c", mounting + " && " + script, "sh", directory.path, Tool.path(), Tool.worker,
             ],
             program: "/usr/bin/unshare"
         )

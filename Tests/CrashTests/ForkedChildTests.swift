@@ -5,11 +5,11 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A child of a process that was killed") struct ForkedChildTests {
+@Suite("A child of a process that was killed", .throttled) struct ForkedChildTests {
     @Test("a child process does not keep the store's lock after its parent was killed") func lock() async throws {
         let directory = try TemporaryDirectory()
         let path = directory.appending("store")
-        let process = Tool.process(["fork", path], program: Tool.path("CrashWorker"))
+        let process = Tool.process(["fork", path], program: Tool.worker)
         let said = Pipe()
         process.standardOutput = said
         try process.run()

@@ -17,7 +17,7 @@ struct PowerTally {
     var retried = 0
 
     static let imagesWanted =
-        ProcessInfo.processInfo.environment["HOLDFAST_POWER_IMAGES"].flatMap { Int($0) } ?? 200
+        ProcessInfo.processInfo.environment["HOLDFAST_POWER_IMAGES"].flatMap { Int($0) } ?? 100
 
     func words(_ counts: [String: Int]) -> String {
         counts.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")

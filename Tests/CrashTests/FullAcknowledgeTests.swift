@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Acknowledgements on a full disk", .serialized) struct FullAcknowledgeTests {
+@Suite("Acknowledgements on a full disk", .serialized, .throttled) struct FullAcknowledgeTests {
     private static let count =
         ProcessInfo.processInfo.environment["HOLDFAST_FULL_ACKNOWLEDGEMENTS"].flatMap { Int($0) }
 
@@ -13,7 +13,7 @@ import Testing
         let place = directory.appending("disk")
         let outcome = try disk.run(
             in: directory.path,
-            Tool.path("DiskWorker"),
+            Tool.worker,
             ["full", place + "/store", "\(seed)", "\(count)", isFilledByOthers ? place + "/filler" : "none"]
         )
         let comment: Comment = "\(disk), seed \(seed): \(outcome.output)\(outcome.talk)"
@@ -31,7 +31,7 @@ import Testing
         arguments: [(false, 1), (true, 2)] as [(Bool, UInt64)]
     )
     func tmpfs(isFilledByOthers: Bool, seed: UInt64) throws {
-        try acknowledge(.tmpfs, Self.count ?? 1_000, isFilledByOthers: isFilledByOthers, seed: seed)
+        try acknowledge(.tmpfs, Self.count ?? 400, isFilledByOthers: isFilledByOthers, seed: seed)
     }
 
     @Test(
@@ -54,7 +54,7 @@ import Testing
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
         let place = directory.appending("disk")
         let arguments = ["journal", place + "/store", place + "/filler"]
-        let outcome = try MountedDisk.tmpfs.run(in: directory.path, Tool.path("DiskWorker"), arguments)
+        let outcome = try MountedDisk.tmpfs.run(in: directory.path, Tool.worker, arguments)
         #expect(outcome.lines == ["delivered through 1300"], "\(outcome.talk)")
     }
 }

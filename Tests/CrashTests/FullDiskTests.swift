@@ -1,5 +1,6 @@
 import Foundation
 import Glibc
+import Holdfast
 import HoldfastTesting
 import ReplayFormat
 import TestSupport
@@ -21,20 +22,19 @@ private enum SmallDisk {
     }()
 }
 
-@Suite("A full disk", .serialized) struct FullDiskTests {
+@Suite("A full disk", .serialized, .throttled) struct FullDiskTests {
     @Test(
         "a full disk refuses appends, accepts every acknowledgement, and is used again once there is room",
         .enabled(if: SmallDisk.isThere, "needs a mount of its own: root, or user namespaces"),
-        arguments: [1, 2] as [UInt64]
+        arguments: Rounds.sample([1, 2] as [UInt64], step: 2)
     )
     func acknowledges(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         let directory = try TemporaryDirectory()
         // Values of every size scatter the free pages, so that large blocks find no room between them.
         let lines = (1...9000).map { number in
-            let value = String(
-                (0..<Int.random(in: 10...3000, using: &random)).map { _ in letters.randomElement(using: &random)! }
-            )
+            let value = Data(Noise.write(UInt64(number), Int.random(in: 8...2250, using: &random)).value)
+                .base64EncodedString()
             return #"{"origin":"us","sequence":\#(number),"key":"k","value":"\#(value)"}"#
         }
         let input = directory.appending("lines")
@@ -82,5 +82,3 @@ private enum SmallDisk {
         #expect(outcome.lines.last == "again 0", "\(outcome.talk)")
     }
 }
-
-private let letters = Array("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/")

@@ -12,7 +12,7 @@ import TestSupport
 import Testing
 
 /// The remaining rows are valid in themselves, so only rows that count them show that some are missing.
-@Suite("Missing and hidden rows") struct HiddenRowsTests {
+@Suite("Missing and hidden rows", .throttled) struct HiddenRowsTests {
     /// A row that is removed from a store, or added to it, without the store's knowledge.
     enum Loss: String, CaseIterable, CustomTestStringConvertible {
         case deadLetter, region, foreignRegion, lastEvent, eventBetween
@@ -77,7 +77,7 @@ import Testing
 
     private func store(_ directory: TemporaryDirectory, _ kind: String = "short") throws -> String {
         let path = directory.appending("store")
-        let made = try Tool.run(["structure", "make", kind, path], program: Tool.path("CrashWorker"))
+        let made = try Tool.run(["structure", "make", kind, path], program: Tool.worker)
         try #require(made.status == 0, "\(made.talk)")
         return path
     }

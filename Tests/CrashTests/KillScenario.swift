@@ -81,7 +81,7 @@ struct KillSite: Sendable {
             case .compact, .train: [scenario.rawValue, store]
             case .copy, .backup, .restore, .load, .recover: [scenario.rawValue, store, new]
             }
-        return try Tool.run(arguments, program: Tool.path("KillWorker"), environment: environment)
+        return try Tool.run(arguments, program: Tool.worker, environment: environment)
     }
 
     /// How often the worker visits each point if it is not killed; in two lives if the first one creates the store.
@@ -145,7 +145,7 @@ struct KillTemplate: Sendable {
         let journal = try CrashJournal(site.journal)
         var oracle = CrashWorkload.oracle(seed: site.seed)
         for event in try CrashJournal.read(site.journal).0 { oracle.apply(event) }
-        let options = StoreOptions(compressionLevel: 0, mapSizeBytes: 1 << 30)
+        let options = StoreOptions.testing(compressionLevel: 0)
         let controller = try await RegionFailoverController.open(at: site.store, options: options)
         for count in Array(repeating: 1, count: 40) + [300, 300, 200] {
             let (event, call) = oracle.nextIssue(count, to: ["eu", "ap"])

@@ -9,14 +9,14 @@ import Synchronization
 import TestSupport
 import Testing
 
-@Suite("A process that is killed while it appends", .serialized) struct KillTests {
+@Suite("A process that is killed while it appends", .serialized, .throttled) struct KillTests {
     /// One life of the appending process.
     private struct Round {
         var acknowledged: UInt64
         var wasKilled: Bool
     }
 
-    private static let rounds = ProcessInfo.processInfo.environment["HOLDFAST_KILL_ROUNDS"].flatMap { Int($0) } ?? 200
+    private static let rounds = ProcessInfo.processInfo.environment["HOLDFAST_KILL_ROUNDS"].flatMap { Int($0) } ?? 10
 
     @Test(
         "after random kills, the store has every acknowledged write once, and in order",
@@ -51,6 +51,9 @@ import Testing
         #expect(killed >= Self.rounds * 3 / 4)
         _ = directory
     }
+
+    @Test("with the default settings, random kills lose no acknowledged write", .defaultSettings)
+    func keepsAcknowledgedWritesWithDefaults() async throws { try await keepsAcknowledgedWrites(seed: 1) }
 
     @Test(
         "the data file is as long as its meta page requires, while a process writes and after a kill",

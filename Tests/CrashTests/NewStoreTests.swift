@@ -66,11 +66,10 @@ private struct Site {
     }
 }
 
-@Suite("Processes that create a store in one directory") struct NewStoreTests {
+@Suite("Processes that create a store in one directory", .throttled) struct NewStoreTests {
     @Test(
         "if two verbs create a store in one directory, the first to finish succeeds, and the other is refused",
-        arguments: Maker.allCases.filter { $0 != .create },
-        [Maker.restore, .load, .create]
+        arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.restore, .load, .create])
     )
     fileprivate func second(first: Maker, second: Maker) throws {
         let site = try Site()
@@ -89,8 +88,7 @@ private struct Site {
 
     @Test(
         "while a verb holds a new directory, any other one is refused and changes nothing",
-        arguments: Maker.allCases.filter { $0 != .create },
-        [Maker.backup, .load, .recover, .create]
+        arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.backup, .load, .recover, .create])
     )
     fileprivate func held(first: Maker, second: Maker) throws {
         let site = try Site()
@@ -171,8 +169,7 @@ private struct Site {
     @Test(
         "every verb that writes a store reports a full disk as such, and leaves no files on it",
         .enabled(if: MountedDisk.tmpfs.refusal == nil, "needs a mount of its own"),
-        arguments: Maker.allCases.filter { $0 != .create },
-        [256, 100, 8]
+        arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [256, 100, 8])
     )
     fileprivate func fullDisk(maker: Maker, kibibytes: Int) throws {
         let site = try Site()

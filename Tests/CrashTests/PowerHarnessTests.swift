@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Tests disks that do more harm than real ones; each store is opened in a process of its own.
-@Suite("A power loss beyond the assumptions", .serialized) struct PowerHarnessTests {
+@Suite("A power loss beyond the assumptions", .serialized, .throttled) struct PowerHarnessTests {
     private static let images = max(20, PowerTally.imagesWanted / 10)
     private static let seed = 20_261_124 as UInt64
 
@@ -27,7 +27,7 @@ import Testing
         let scratch = try Recorder.scratch()
         try image.write(to: scratch.path)
         let store = scratch.path + "/store"
-        let opened = try Tool.run(["open", store], program: Tool.path("CrashWorker"))
+        let opened = try Tool.run(["open", store], program: Tool.worker)
         guard !opened.isSignalled, opened.status == 0, let line = opened.lines.first else {
             return (.ended, [opened.talk])
         }

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A power loss under a receiver's store", .serialized) struct PowerLedgerTests {
+@Suite("A power loss under a receiver's store", .serialized, .throttled) struct PowerLedgerTests {
     private static let imagesOfCut = 5
     /// The creation makes few writes, so in some image each of them is the only missing one.
     private static let imagesOfMaking = 8 * Remainder.allCases.count
@@ -46,7 +46,7 @@ import Testing
         var disk = try Disk(recorder.root)
         let trace = try recorder.record(
             ["ledger", recorder.root + "/ledger", recorder.marks, "\(seed)", "40"],
-            program: Tool.path("CrashWorker")
+            program: Tool.worker
         )
         let rebuilt = try PowerLossTests.rebuilt(trace, disk)
         #expect(try rebuilt.differences(from: recorder.root) == [], "the trace is not all there is")

@@ -6,7 +6,7 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("A power loss", .serialized) struct PowerLossTests {
+@Suite("A power loss", .serialized, .throttled) struct PowerLossTests {
     private static let imagesOfCut = 5
     private static let imagesOfWorkload = 100
 
@@ -35,10 +35,13 @@ import Testing
         #expect(tally.images >= PowerTally.imagesWanted / Self.imagesOfWorkload * Self.imagesOfWorkload)
     }
 
+    @Test("with the default settings, a power loss removes nothing that was promised", .defaultSettings)
+    func keepsPromisesWithDefaults() async throws { try await keepsPromises(seed: 1) }
+
     static func record(_ recorder: Recorder, seed: UInt64, steps: Int) throws -> Trace {
         try recorder.record(
             ["workload", recorder.root + "/store", recorder.marks, "\(seed)", "\(steps)"],
-            program: Tool.path("CrashWorker")
+            program: Tool.worker
         )
     }
 

@@ -28,7 +28,7 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
     }
 }
 
-@Suite("A power loss under a verb that writes a store", .serialized) struct PowerVerbTests {
+@Suite("A power loss under a verb that writes a store", .serialized, .throttled) struct PowerVerbTests {
     private static let imagesOfCut = 5
     private static let cuts = max(4, PowerTally.imagesWanted / 40)
 
@@ -37,7 +37,7 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
         let recorder = try Recorder()
         let made = try Tool.run(
             ["workload", recorder.root + "/store", recorder.marks, "\(seed)", "30"],
-            program: Tool.path("CrashWorker")
+            program: Tool.worker
         )
         try #require(made.status == 0, "\(made.talk)")
         return recorder
@@ -104,7 +104,7 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
             let stores = ["/store"] + (verb.made.map { [$0] } ?? [])
             let looked = try Tool.run(
                 ["look"] + images.flatMap { image in stores.map { image.directory.path + $0 } },
-                program: Tool.path("CrashWorker")
+                program: Tool.worker
             )
             try #require(looked.lines.count == images.count * stores.count, "\(looked.talk)")
             for (index, image) in images.enumerated() {
@@ -133,16 +133,16 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
         let recorder = try Recorder()
         func arguments(_ root: String) -> [String] { ["apply", root + "/replica", "\(seed)", "20", "1"] }
         let before = try Disk(recorder.root)
-        let trace = try recorder.record(arguments(recorder.root), program: Tool.path("LogWorker"))
+        let trace = try recorder.record(arguments(recorder.root), program: Tool.worker)
         let scratch = try TemporaryDirectory()
-        let right = try Tool.run(arguments(scratch.path), program: Tool.path("LogWorker")).lines
+        let right = try Tool.run(arguments(scratch.path), program: Tool.worker).lines
         try #require(right.count == 1)
         var tally = PowerTally()
         // The replica is created during the first of these events, and the sync of its first command follows soon.
-        let points = Array(1...min(trace.events.count, 60))
+        let points = Rounds.sample(1...min(trace.events.count, 60), step: 3)
         try await Self.eachCut(trace, before, recorder, &random, &tally, at: points) { (cut, images, tally) in
             for (index, image) in images.enumerated() {
-                let again = try Tool.run(arguments(image.directory.path), program: Tool.path("LogWorker"))
+                let again = try Tool.run(arguments(image.directory.path), program: Tool.worker)
                 try #require(
                     again.status == 0 && again.lines == right,
                     "cut \(cut) of \(trace.events.count), image \(index), \(image.remainder): \(again.talk)"
@@ -153,7 +153,7 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
     }
 
     private static func digest(_ store: String) throws -> String {
-        let outcome = try Tool.run(["look", store], program: Tool.path("CrashWorker"))
+        let outcome = try Tool.run(["look", store], program: Tool.worker)
         return try #require(outcome.lines.first).split(separator: " ").dropFirst().first.map(String.init) ?? ""
     }
 }

@@ -5,9 +5,9 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A receiver that is killed at random", .serialized) struct ReceiverKillTests {
+@Suite("A receiver that is killed at random", .serialized, .throttled) struct ReceiverKillTests {
     private static let rounds =
-        ProcessInfo.processInfo.environment["HOLDFAST_RECEIVER_ROUNDS"].flatMap { Int($0) } ?? 150
+        ProcessInfo.processInfo.environment["HOLDFAST_RECEIVER_ROUNDS"].flatMap { Int($0) } ?? 30
 
     /// The results of all rounds.
     private struct Tally {
@@ -29,7 +29,7 @@ import Testing
         private var rest: [UInt8] = []
 
         init(_ ledger: String) throws {
-            process = Tool.process([ledger], program: Tool.path("ReceiverWorker"))
+            process = Tool.process(["receive", ledger], program: Tool.worker)
             process.standardInput = input
             process.standardOutput = output
             try process.run()

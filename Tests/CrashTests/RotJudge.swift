@@ -32,7 +32,7 @@ struct RotSubject {
         let (closed, crashed) = (directory.appending("closed"), directory.appending("crashed"))
         let made = try Tool.run(
             ["workload", closed, directory.appending("marks"), "\(seed)", "\(steps)"] + (isCrashed ? [crashed] : []),
-            program: Tool.path("CrashWorker")
+            program: Tool.worker
         )
         guard made.status == 0 else { throw RotFailure("no store: \(made.talk)") }
         let path = isCrashed ? crashed : closed
@@ -47,7 +47,7 @@ struct RotSubject {
         }.filter { !$0.value.isEmpty }
         reach = try RotReach(path)
         let image = try write()
-        let outcome = try Tool.run(["replay", image + "/store"], program: Tool.path("CrashWorker"))
+        let outcome = try Tool.run(["replay", image + "/store"], program: Tool.worker)
         guard outcome.status == 0, outcome.lines.last == "clean" else { throw RotFailure("\(outcome)") }
         replayed = outcome.lines
         for line in replayed where line.hasPrefix("entry ") && !line.isOfSecondLife {
@@ -217,7 +217,7 @@ struct RotSubject {
     ) throws -> [String] {
         let data = URL(fileURLWithPath: path + "/store/data.mdb")
         let image = try Data(contentsOf: data)
-        let outcome = try Tool.run(["replay", path + "/store"], program: Tool.path("CrashWorker"))
+        let outcome = try Tool.run(["replay", path + "/store"], program: Tool.worker)
         var faults: [String] = []
         let lines = outcome.lines
         if lines.first?.hasPrefix("refused") == true, try Data(contentsOf: data) != image {

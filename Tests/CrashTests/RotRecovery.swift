@@ -52,7 +52,7 @@ extension RotSubject {
         tally.add(report.complete ? "recovered whole" : "recovered in part")
         let check = try Tool.run(["check", new, "--level", "deep"])
         guard check.status == 0 else { return ["recover made a store that is not clean: \(check.output)"] }
-        let replay = try Tool.run(["replay", new], program: Tool.path("CrashWorker"))
+        let replay = try Tool.run(["replay", new], program: Tool.worker)
         guard replay.status == 0, replay.lines.last == "clean" else { return ["recover: replay: \(replay)"] }
         var faults = entryFaults(report, replay.lines, costs).map { "\($0): \(outcome.output)" }
         for told in report.regions where !told.lost.isEmpty || told.unaccounted > 0 || told.unknownAck {

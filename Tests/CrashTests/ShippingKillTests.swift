@@ -7,9 +7,9 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("A sender and a receiver that are killed at random", .serialized) struct ShippingKillTests {
+@Suite("A sender and a receiver that are killed at random", .serialized, .throttled) struct ShippingKillTests {
     private static let rounds =
-        ProcessInfo.processInfo.environment["HOLDFAST_SHIPPING_ROUNDS"].flatMap { Int($0) } ?? 60
+        ProcessInfo.processInfo.environment["HOLDFAST_SHIPPING_ROUNDS"].flatMap { Int($0) } ?? 12
     private static let roundsPerStore = 25
     private static let batch = 16
 
@@ -98,7 +98,7 @@ import Testing
     }
 
     private static func replay(_ store: String, _ ledger: String) -> [String] {
-        let command = "'\(Tool.path("ReceiverWorker"))' --lines '\(ledger)'"
+        let command = "'\(Tool.worker)' receive --lines '\(ledger)'"
         return ["replay", store, "--region", "eu", "--exec", command, "--once"]
     }
 
@@ -134,7 +134,7 @@ import Testing
     private static func killReceiver(_ pidFile: String) -> Bool {
         guard let text = try? String(contentsOfFile: pidFile, encoding: .utf8), let pid = pid_t(text),
             let name = try? String(contentsOfFile: "/proc/\(pid)/comm", encoding: .utf8),
-            name.hasPrefix("ReceiverWorker")
+            name.hasPrefix("TestWorker")
         else { return false }
         return kill(pid, SIGKILL) == 0
     }

@@ -6,7 +6,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("A snapshot that replaces a replica's state", .serialized) struct SnapshotInstallTests {
+@Suite("A snapshot that replaces a replica's state", .serialized, .throttled) struct SnapshotInstallTests {
     private static let seed = 20_261_201 as UInt64
 
     /// A replica that has the first part of a log, a snapshot that has the second part too, and the rest of the log.
@@ -20,7 +20,7 @@ import Testing
         static func replica(_ directory: String) -> String { directory + "/replica" }
         static func snapshot(_ directory: String) -> String { directory + "/snapshot" }
 
-        /// The arguments with which `LogWorker` replaces the state by the snapshot.
+        /// The arguments with which `TestWorker` replaces the state by the snapshot.
         static func arguments(_ directory: String) -> [String] { ["install", replica(directory), snapshot(directory)] }
 
         init(in directory: String) async throws {
@@ -94,7 +94,7 @@ import Testing
             let directory = try Site.copy(of: made.path)
             let outcome = try Tool.run(
                 Site.arguments(directory.path),
-                program: Tool.path("LogWorker"),
+                program: Tool.worker,
                 environment: ["LD_PRELOAD": library, "KILL_AT": "\(number)"].merging(isTorn ? ["KILL_TORN": "1"] : [:])
                 { $1 }
             )
@@ -122,7 +122,7 @@ import Testing
             let directory = try Site.copy(of: made.path)
             let outcome = try Tool.run(
                 Site.arguments(directory.path),
-                program: Tool.path("LogWorker"),
+                program: Tool.worker,
                 environment: ["LD_PRELOAD": library, "KILL_AT": "\(number)", "KILL_FAILS": "1", "COUNT": count]
             )
             let place: Comment = "call \(number): \(outcome.output)\(outcome.talk)"
@@ -145,7 +145,7 @@ import Testing
         let recorder = try Recorder()
         let site = try await Site(in: recorder.root)
         let before = try Disk(recorder.root)
-        let trace = try recorder.record(Site.arguments(recorder.root), program: Tool.path("LogWorker"))
+        let trace = try recorder.record(Site.arguments(recorder.root), program: Tool.worker)
         var tally = PowerTally()
         try await PowerVerbTests.eachCut(trace, before, recorder, &random, &tally) { (cut, images, tally) in
             for (index, image) in images.enumerated() {

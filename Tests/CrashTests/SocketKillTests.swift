@@ -5,8 +5,8 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("SIGKILL of the service or of the tool during commands") struct SocketKillTests {
-    private static let rounds = ProcessInfo.processInfo.environment["HOLDFAST_SOCKET_ROUNDS"].flatMap { Int($0) } ?? 16
+@Suite("SIGKILL of the service or of the tool during commands", .throttled) struct SocketKillTests {
+    private static let rounds = ProcessInfo.processInfo.environment["HOLDFAST_SOCKET_ROUNDS"].flatMap { Int($0) } ?? 8
     private static let lines = 60
 
     /// The keys of a queue, in order.

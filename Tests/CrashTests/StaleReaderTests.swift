@@ -9,7 +9,7 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("A reader that was killed in a transaction", .serialized) struct StaleReaderTests {
+@Suite("A reader that was killed in a transaction", .serialized, .throttled) struct StaleReaderTests {
     private let directory: TemporaryDirectory
     private var path: String { directory.appending("store") }
 
@@ -28,7 +28,7 @@ import Testing
 
     /// Starts a process with read transactions, which has a slot for each in LMDB's table of readers.
     private func startReaders(_ count: Int) throws -> Program {
-        let reader = Tool.process(["hold", path, "\(count)"], program: Tool.path("CrashWorker"))
+        let reader = Tool.process(["hold", path, "\(count)"], program: Tool.worker)
         let pipe = Pipe()
         reader.standardOutput = pipe
         try reader.run()

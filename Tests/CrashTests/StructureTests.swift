@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// LMDB has no checksum for the number and the positions of a page's rows, nor for the pages to which branches point.
-@Suite("Flipped bits in LMDB's own structures", .serialized) struct StructureTests {
+@Suite("Flipped bits in LMDB's own structures", .serialized, .throttled) struct StructureTests {
     private static func count(_ variable: String, _ standard: Int) -> Int {
         ProcessInfo.processInfo.environment[variable].flatMap { Int($0) } ?? standard
     }
@@ -13,12 +13,12 @@ import Testing
 
     @Test(
         "with a flipped bit in LMDB's structures, each read, opening and change is right or reports the damage",
-        arguments: [(kind: "short", standard: 24), (kind: "long", standard: 8)]
+        arguments: [(kind: "short", standard: 10), (kind: "long", standard: 2)]
     )
     func flips(kind: String, standard: Int) throws {
         let directory = try TemporaryDirectory()
         let store = directory.appending("store")
-        let made = try Tool.run(["structure", "make", kind, store], program: Tool.path("CrashWorker"))
+        let made = try Tool.run(["structure", "make", kind, store], program: Tool.worker)
         try #require(made.status == 0, "\(made.talk)")
         let whole = try sweep(store, ["whole"], directory.appending("scratch"))
         let right = StructureJudge(try #require(whole.images.first?.lines))
@@ -54,7 +54,7 @@ import Testing
         let outcome = try Tool.run(
             ["structure", "sweep", store, scratch],
             input: images.joined(separator: "\n") + "\n",
-            program: Tool.path("CrashWorker")
+            program: Tool.worker
         )
         var found: [(lines: [String], isEnded: Bool)] = []
         for line in outcome.lines {

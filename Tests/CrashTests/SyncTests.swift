@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Syncs of commits") struct SyncTests {
+@Suite("Syncs of commits", .throttled) struct SyncTests {
     /// Runs tasks that append one write at a time, and records their file calls.
     ///
     /// The result has the events between the first append and the end of the last one, and the inodes of the journal's
@@ -15,7 +15,7 @@ import Testing
         let recorder = try Recorder()
         let trace = try recorder.record(
             ["appenders", recorder.root + "/store", recorder.marks, "\(appenders)", "\(appends)"],
-            program: Tool.path("CrashWorker")
+            program: Tool.worker
         )
         func index(of text: String) -> Int? {
             trace.events.firstIndex { if case .mark(text) = $0 { true } else { false } }

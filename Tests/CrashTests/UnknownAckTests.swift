@@ -11,7 +11,7 @@ import TestSupport
 import Testing
 
 /// Tests damage to the row with a region's acknowledged position, and damage that leaves this row as the only source.
-@Suite("Recovery of acknowledged positions") struct UnknownAckTests {
+@Suite("Recovery of acknowledged positions", .throttled) struct UnknownAckTests {
     private static let pageSize = 4096
 
     /// A closed store, with the writes that were appended to each region and the number of acknowledged ones.
@@ -145,7 +145,7 @@ import Testing
 
     @Test(
         "recover loses the acknowledged positions only of the regions whose rows were on a lost leaf page",
-        arguments: 0..<3 as Range<UInt64>
+        arguments: Rounds.seeds(1, thorough: 3)
     )
     func leaf(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)
@@ -166,7 +166,7 @@ import Testing
 
     @Test(
         "without meta and branch pages, recover leaves out the entries that a valid row says are acknowledged",
-        arguments: 0..<6 as Range<UInt64>
+        arguments: Rounds.seeds(2, thorough: 6)
     )
     func middle(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

@@ -4,7 +4,8 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A receiver's store whose directory or LOCK disappears while it is open") struct VanishedLedgerTests {
+@Suite("A receiver's store whose directory or LOCK disappears while it is open", .throttled) struct VanishedLedgerTests
+{
     private let directory: TemporaryDirectory
     private var path: String { directory.appending("ledger") }
     private var moved: String { directory.appending("moved") }
@@ -58,7 +59,7 @@ import Testing
     /// Applies sequences to the store at `path` in another process, whose last line has the number of new ones.
     private func applyElsewhere(_ sequences: [UInt64], _ path: String) throws -> Tool.Outcome {
         let lines = sequences.map { "us 1 \($0)\n" }.joined() + ".\n"
-        return try Tool.run([path], input: lines, program: Tool.path("ReceiverWorker"))
+        return try Tool.run(["receive", path], input: lines, program: Tool.worker)
     }
 
     @Test("without its LOCK, a receiver's store refuses every call, and no other process can apply writes")

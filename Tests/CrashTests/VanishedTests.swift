@@ -80,7 +80,7 @@ private struct Site {
     }
 }
 
-@Suite("A store whose directory disappears while it is open") struct VanishedTests {
+@Suite("A store whose directory disappears while it is open", .throttled) struct VanishedTests {
     private static let refused = [HoldfastError.Code?](repeating: .notFound, count: 6)
 
     @Test(

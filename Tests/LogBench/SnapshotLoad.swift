@@ -1,6 +1,6 @@
 #if Etcd
 import EtcdLog
-import EtcdSupport
+import TestSupport
 import Foundation
 import HoldfastTesting
 import Platform

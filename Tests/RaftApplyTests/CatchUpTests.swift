@@ -5,7 +5,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("A replica that is behind") struct CatchUpTests {
+@Suite("A replica that is behind", .throttled) struct CatchUpTests {
     @Test("a replica that is far behind takes the newest snapshot, even if the log still has every entry")
     func snapshot() async throws {
         let replicas = try await Replicas(MemoryLog(), count: 2)

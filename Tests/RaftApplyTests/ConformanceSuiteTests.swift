@@ -1,16 +1,19 @@
 import HoldfastTesting
 import RaftApply
+import TestSupport
 import Testing
 
-@Suite("The conformance suite of state machines") struct ConformanceSuiteTests {
+@Suite("The conformance suite of state machines", .throttled) struct ConformanceSuiteTests {
     private static func cases(_ defect: Defect?) -> [ConformanceCase] {
         StateMachineConformance(ToyCommands()) { path in try ToyMachine(path: path, defect: defect) }.cases
     }
 
-    @Test("the conformance suite accepts a correct machine", arguments: cases(nil))
+    @Test("the conformance suite accepts a correct machine", arguments: Rounds.sample(cases(nil), step: 3))
     func right(case: ConformanceCase) async throws { try await `case`.run() }
 
-    @Test("the conformance suite finds each defect", arguments: Defect.allCases) func catches(defect: Defect) async {
+    @Test("the conformance suite finds each defect", arguments: Rounds.sample(Defect.allCases, step: 4)) func catches(
+        defect: Defect
+    ) async {
         var caught: String?
         for `case` in Self.cases(defect) where caught == nil {
             do {

@@ -3,7 +3,7 @@ import RaftApply
 import TestSupport
 import Testing
 
-@Suite("The replicated failover controller") struct FailoverConformanceTests {
+@Suite("The replicated failover controller", .throttled) struct FailoverConformanceTests {
     static let conformance = StateMachineConformance(FailoverConformanceCommands()) { path in
         try await FailoverStateMachine.open(at: path, cluster: [1, 2, 3], options: .small)
     }

@@ -1,9 +1,13 @@
 import HoldfastTesting
 import RegionFailover
 import ReplayFormat
+import TestSupport
 import Testing
 
-@Suite("The linearizability checker") struct LinearizabilityCheckerTests {
+@Suite("The linearizability checker", .throttled) struct LinearizabilityCheckerTests {
+    /// The number of calls in a long history.
+    private static let longCalls = Rounds.count(3000, thorough: 20_000)
+
     private static func check(_ history: [QueueOperation]) -> LinearizabilityReport {
         LinearizabilityChecker(QueueModel()).check(history)
     }
@@ -18,7 +22,7 @@ import Testing
     }
 
     @Test("the checker accepts calls with unknown outcomes, whether they took effect or not") func unknownQueues() {
-        for seed in 1...2000 as ClosedRange<UInt64> {
+        for seed in 1...UInt64(Rounds.count(500, thorough: 2000)) {
             var simulation = Simulation(seed: seed)
             simulation.unknown = 20
             let (history, found) = simulation.queueHistory()
@@ -41,11 +45,11 @@ import Testing
     func long(clients: Int) throws {
         var simulation = Simulation(seed: 1)
         simulation.clients = clients
-        simulation.calls = 20_000 / clients
+        simulation.calls = Self.longCalls / clients
         let history = simulation.queueHistory(regions: 1).history
         let good = Self.check(history)
         #expect(good.verdict == .linearizable)
-        #expect(good.steps < 20_000 * clients)
+        #expect(good.steps < Self.longCalls * clients)
         let last = try #require(
             history.indices.filter { history[$0].call == .read("eu") }.max { history[$0].invoked < history[$1].invoked }
         )
@@ -62,7 +66,7 @@ import Testing
             returned: history[last].returned
         )
         let bad = Self.check(broken)
-        #expect(bad.steps < 2 * 20_000 * clients)
+        #expect(bad.steps < 2 * Self.longCalls * clients)
         guard case .violation(let violation) = bad.verdict else {
             Issue.record("\(bad.verdict)")
             return
@@ -71,11 +75,11 @@ import Testing
         #expect(violation.prefix.count > history.count - 200)
     }
 
-    @Test("the checker accepts a long history with a hundred unknown outcomes", arguments: [8, 16])
+    @Test("the checker accepts a long history with unknown outcomes", arguments: [8, 16])
     func longUnknown(clients: Int) {
         var simulation = Simulation(seed: 1)
         simulation.clients = clients
-        simulation.calls = 20_000 / clients
+        simulation.calls = Self.longCalls / clients
         simulation.unknown = 1
         let (history, found) = simulation.queueHistory(regions: 1)
         let report = Self.check(found.resolve(history))

@@ -2,6 +2,7 @@ import HoldfastTesting
 import RegionFailover
 import ReplayFormat
 import ReplayStore
+import TestSupport
 import Testing
 
 /// Tries each order of all operations, with and without those of unknown outcome.
@@ -25,7 +26,8 @@ struct PlainChecker<State: Sendable, Call: Hashable & Sendable, Outcome: Hashabl
     }
 }
 
-@Suite("The linearizability checker, compared with one that tries every order") struct LinearizabilityDifferenceTests {
+@Suite("The linearizability checker, compared with one that tries every order", .throttled)
+struct LinearizabilityDifferenceTests {
     private struct Lead: Hashable {
         var epoch: UInt64
         var primary: RegionID

@@ -2,9 +2,10 @@ import HoldfastTesting
 import RegionFailover
 import ReplayFormat
 import ReplayStore
+import TestSupport
 import Testing
 
-@Suite("Faults in a history") struct LinearizabilityFaultTests {
+@Suite("Faults in a history", .throttled) struct LinearizabilityFaultTests {
     static let all = LinearizabilityFault.writes + LinearizabilityFault.departures + LinearizabilityFault.leads
 
     @Test("the checker rejects each fault, and accepts the history without it", arguments: all)

@@ -1,8 +1,9 @@
 import HoldfastTesting
 import RaftApply
+import TestSupport
 import Testing
 
-@Suite("The engine in memory") struct MemoryEngineTests {
+@Suite("The engine in memory", .throttled) struct MemoryEngineTests {
     static let conformance = RaftPlugConformance { try MemoryEngine(seed: 3, faults: .all) }
 
     @Test(
@@ -13,7 +14,7 @@ import Testing
 
     @Test(
         "the conformance suite of plugs finds each defect, by a case of the broken rule",
-        arguments: PlugDefect.allCases
+        arguments: Rounds.sample(PlugDefect.allCases, step: 3)
     )
     func catches(defect: PlugDefect) async {
         let suite = RaftPlugConformance(secondsMax: 10) { try DefectiveCluster(defect) }

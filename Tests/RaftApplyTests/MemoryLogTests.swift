@@ -1,8 +1,9 @@
 import HoldfastTesting
 import RaftApply
+import TestSupport
 import Testing
 
-@Suite("The log in memory") struct MemoryLogTests {
+@Suite("The log in memory", .throttled) struct MemoryLogTests {
     static let conformance = ReplicatedLogConformance {
         let log = MemoryLog(cluster: [4, 5])
         return ReplicatedLogConformance.Cluster(connect: { log.connect() }, changeLeader: { log.endLeadership() })

@@ -4,12 +4,13 @@ import RaftApply
 import RegionFailover
 import ReplayFormat
 import ReplayStore
+import TestSupport
 import Testing
 
-@Suite("Writes that a member numbers") struct NewWriteTests {
+@Suite("Writes that a member numbers", .throttled) struct NewWriteTests {
     @Test(
         "each write is queued once and has an identity of its own, also if commands are repeated and members restart",
-        arguments: 1...4 as ClosedRange<UInt64>
+        arguments: Rounds.seeds(2, thorough: 4)
     )
     func once(seed: UInt64) async throws {
         let replicas = try await Replicas(MemoryLog(seed: seed, faults: .all))

@@ -3,9 +3,12 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The article Plug into your Raft") struct PlugArticleTests {
+@Suite("The article Plug into your Raft", .throttled) struct PlugArticleTests {
     private static func article() throws -> String {
-        try String(contentsOf: Tool.source("Sources/Replication/RaftApply/RaftApply.docc/PlugIntoYourRaft.md"), encoding: .utf8)
+        try String(
+            contentsOf: Tool.source("Sources/Replication/RaftApply/RaftApply.docc/PlugIntoYourRaft.md"),
+            encoding: .utf8
+        )
     }
 
     @Test("the table of rules lists those of the conformance suites, and each has a case") func rules() throws {

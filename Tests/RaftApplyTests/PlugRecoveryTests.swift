@@ -9,7 +9,7 @@ import Testing
 
 @testable import RaftApply
 
-@Suite("A member of an engine with callbacks that has lost something", .timeLimit(.minutes(10)))
+@Suite("A member of an engine with callbacks that has lost something", .timeLimit(.minutes(10)), .throttled)
 struct PlugRecoveryTests {
     private static func code(_ body: () async throws -> Void) async -> HoldfastError.Code? {
         do { try await body() } catch { return (error as? HoldfastError)?.code }
@@ -31,17 +31,18 @@ struct PlugRecoveryTests {
         await plugs.end()
     }
 
-    @Test("a damaged or incomplete snapshot is refused, and nothing changes", arguments: [0.5, 0.999, 1])
-    func damaged(place: Double) async throws {
+    @Test("a damaged or incomplete snapshot is refused, and nothing changes", arguments: ["store", "trailer", "end"])
+    func damaged(place: String) async throws {
         let plugs = try await Plugs(count: 1)
         try await plugs.append(1...5)
         let path = plugs.directory.appending("snapshot")
         try plugs[0].snapshot(to: path)
         var bytes = try Data(contentsOf: URL(fileURLWithPath: path))
-        if place < 1 {
-            bytes[Int(Double(bytes.count) * place)] ^= 1
-        } else {
-            bytes.removeLast(9)
+        switch place {
+        case "store": bytes[bytes.count / 2] ^= 1
+        // The closing brace of the JSON, whose other bytes have no fixed order.
+        case "trailer": bytes[bytes.count - 9] ^= 1
+        default: bytes.removeLast(9)
         }
         try bytes.write(to: URL(fileURLWithPath: path))
         let empty = try await Plugs.open(plugs.directory.appending("empty"))

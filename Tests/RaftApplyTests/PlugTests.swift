@@ -9,7 +9,8 @@ import Testing
 
 @testable import RaftApply
 
-@Suite("A controller on an engine with callbacks", .timeLimit(.minutes(10))) struct PlugTests {
+// Exclusive, because one test needs a free thread for an append while another thread writes a snapshot.
+@Suite("A controller on an engine with callbacks", .timeLimit(.minutes(10)), .exclusive) struct PlugTests {
     /// The entries of a short log, as an engine hands them over.
     private static func entries() async throws -> [LogEntry] {
         let entries = Mutex<[LogEntry]>([])
@@ -102,7 +103,7 @@ import Testing
         // On a busy machine, an append can take longer than a snapshot.
         for round in 1...100 as ClosedRange<UInt64> where !isConcurrent {
             let path = plugs.directory.appending("snapshot-\(round)")
-            let snapshot = Task { try plug.snapshot(to: path) }
+            let snapshot = Task { try await beside { try plug.snapshot(to: path) } }
             try await until {
                 let names = try FileManager.default.contentsOfDirectory(atPath: plugs.directory.path)
                 return names.contains { $0.hasPrefix("snapshot-\(round)") }

@@ -3,13 +3,13 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Processes that apply one log") struct ProcessTests {
+@Suite("Processes that apply one log", .throttled) struct ProcessTests {
     private static let environment = ProcessInfo.processInfo.environment
     private static let commands = environment["HOLDFAST_LOG_COMMANDS"].flatMap(Int.init) ?? 4096
     /// The program that applies the log.
     ///
     /// A release build applies a long one in minutes.
-    private static let program = environment["HOLDFAST_LOG_WORKER"] ?? Tool.path("LogWorker")
+    private static let program = environment["HOLDFAST_LOG_WORKER"] ?? Tool.worker
 
     @Test("processes that apply the same log have the same digests, whatever their hash seed, locale and batches")
     func digests() async throws {

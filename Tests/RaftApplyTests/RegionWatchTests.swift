@@ -1,11 +1,12 @@
 import Holdfast
 import HoldfastTesting
 import RegionFailover
+import TestSupport
 import Testing
 
 @testable import RaftApply
 
-@Suite("The silence of regions") struct RegionWatchTests {
+@Suite("The silence of regions", .throttled) struct RegionWatchTests {
     @Test("the silence of a region does not grow while the log is stalled", arguments: 1...20 as ClosedRange<UInt64>)
     func stalls(seed: UInt64) {
         var world = WatchedWorld(seed: seed)

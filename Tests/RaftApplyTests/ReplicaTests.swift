@@ -7,7 +7,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("Replicas of one log") struct ReplicaTests {
+@Suite("Replicas of one log", .throttled) struct ReplicaTests {
     @Test("an append through any replica reaches all of them, in the same order")
     func shared() async throws {
         let replicas = try await Replicas(MemoryLog())
@@ -32,7 +32,7 @@ import Testing
         await replicas.stopAll()
     }
 
-    @Test("replicas execute each command once, whatever the log does to it", arguments: 1...6 as ClosedRange<UInt64>)
+    @Test("replicas execute each command once, whatever the log does to it", arguments: Rounds.seeds(2, thorough: 6))
     func once(seed: UInt64) async throws {
         let replicas = try await Replicas(MemoryLog(seed: seed, faults: .all))
         let controllers = replicas.replicas.map { ReplicatedController($0) }

@@ -6,7 +6,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("Heartbeats of a replicated controller") struct ReplicatedDetectionTests {
+@Suite("Heartbeats of a replicated controller", .throttled) struct ReplicatedDetectionTests {
     private static func configuration(_ suspectAfter: Int64, automatic: Bool = false) -> FailoverConfiguration {
         FailoverConfiguration(
             local: "us",

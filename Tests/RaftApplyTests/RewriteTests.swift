@@ -9,7 +9,7 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("Rewriting a replica's store") struct RewriteTests {
+@Suite("Rewriting a replica's store", .throttled) struct RewriteTests {
     /// Makes a replica that has applied many kinds of commands, closes it, and returns its directory and its digest.
     private static func make(_ directory: TemporaryDirectory) async throws -> (path: String, digest: String) {
         let path = directory.appending("replica")

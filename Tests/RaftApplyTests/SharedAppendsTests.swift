@@ -3,9 +3,10 @@ import RaftApply
 import RegionFailover
 import ReplayFormat
 import ReplayStore
+import TestSupport
 import Testing
 
-@Suite("Appends to a replica at the same moment") struct SharedAppendsTests {
+@Suite("Appends to a replica at the same moment", .throttled) struct SharedAppendsTests {
     /// The writes of one call, and its result.
     private struct Answer: Sendable {
         var writes: [OutstandingWrite]

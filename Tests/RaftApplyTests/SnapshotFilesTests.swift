@@ -7,7 +7,7 @@ import Testing
 
 @testable import RaftApply
 
-@Suite("The files of snapshots") struct SnapshotFilesTests {
+@Suite("The files of snapshots", .throttled) struct SnapshotFilesTests {
     private static func open(_ path: String) async throws -> FailoverStateMachine {
         try await FailoverStateMachine.open(at: path, cluster: [9], options: .small)
     }

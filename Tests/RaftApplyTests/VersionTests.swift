@@ -6,7 +6,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("The version that decides what commands mean") struct VersionTests {
+@Suite("The version that decides what commands mean", .throttled) struct VersionTests {
     private func write(_ sequence: UInt64, incarnation: UInt64 = 1, _ value: String = "v") -> OutstandingWrite {
         OutstandingWrite(origin: "us", incarnation: incarnation, sequence: sequence, key: "k", value: value)
     }

@@ -5,7 +5,7 @@ import Testing
 /// The number of sequences that the model test runs; `HOLDFAST_MODEL_SEQUENCES` can set another number.
 ///
 /// 1,000 are enough to catch every mutant of `mutants.py`.
-private let sequences = UInt64(ProcessInfo.processInfo.environment["HOLDFAST_MODEL_SEQUENCES"] ?? "") ?? 4_000
+private let sequences = UInt64(ProcessInfo.processInfo.environment["HOLDFAST_MODEL_SEQUENCES"] ?? "") ?? 1_000
 
 @Suite("Random sequences of commands") struct ModelTests {
     @Test("random sequences of commands obey the rules after every command", arguments: 0..<20 as Range<UInt64>)

@@ -39,7 +39,7 @@ package final class DatabaseConnection: Sendable {
         // Foundation's Process would inherit the descriptors of other tests, and they would wait for its end.
         process = try ChildProcess(
             "/usr/bin/env",
-            [environment["HOLDFAST_PYTHON"] ?? "python3", "-c", Self.program, place],
+            [Tool.python, "-c", Self.program, place],
             environment: environment,
             standardInput: File(adopting: dup(input.fileHandleForReading.fileDescriptor), path: "input"),
             standardOutput: File(adopting: dup(output.fileHandleForWriting.fileDescriptor), path: "output")

@@ -8,8 +8,8 @@ package struct Deployment {
     package let time = ManualTime(wallMilliseconds: 1_000_000)
     package let controller: RegionFailoverController
 
-    /// A size of the memory map that the sanitizers support.
-    package static let options = StoreOptions(mapSizeBytes: 1 << 30)
+    /// The options of its store, unless the test gives others.
+    package static var options: StoreOptions { .testing() }
     /// The same options for a store whose data file always has everything.
     package static let optionsWithoutJournal = {
         var options = Self.options

@@ -1,6 +1,6 @@
 import Foundation
 
-/// The HTTP receiver of a region, in a process of its own: `Tests/CommandTests/region.py`.
+/// The HTTP receiver of a region, in a process of its own: `Tests/CommandTests/Scripts/region.py`.
 public final class LoopbackRegion {
     private let process: Program
     private let directory: String
@@ -15,7 +15,7 @@ public final class LoopbackRegion {
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
         self.directory = directory
         process = Tool.process(
-            ["python3", Tool.source("Tests/CommandTests/region.py").path, directory],
+            [Tool.python, Tool.source("Tests/CommandTests/Scripts/region.py").path, directory],
             program: "/usr/bin/env"
         )
         let output = Pipe()

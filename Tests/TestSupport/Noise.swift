@@ -8,7 +8,14 @@ public enum Noise {
 
     private static let bytes: [UInt8] = {
         var random = SplitMix64(seed: 0)
-        return (0..<(2 << 20)).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+        // Many processes of the tests need these bytes, and `map` takes several times as long in a debug build.
+        var bytes = [UInt8](repeating: 0, count: 2 << 20)
+        var index = 0
+        while index < 2 << 20 {
+            bytes[index] = UInt8(truncatingIfNeeded: random.next())
+            index += 1
+        }
+        return bytes
     }()
 
     /// A write whose value of `size` bytes depends only on its sequence.

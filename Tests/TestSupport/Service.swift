@@ -1,7 +1,7 @@
 import Foundation
 import Glibc
 
-/// A service, in a process of its own, that has created a store and keeps it open: the task `serve` of `KillWorker`.
+/// A service, in a process of its own, that has created a store and keeps it open: the task `serve` of `TestWorker`.
 public final class Service {
     private let process: Program
     private let input = Pipe()
@@ -20,7 +20,7 @@ public final class Service {
     public convenience init(opening path: String) throws { try self.init(path, "open") }
 
     private init(_ path: String, _ work: String) throws {
-        process = Tool.process(["serve", path, work], program: Tool.path("KillWorker"))
+        process = Tool.process(["serve", path, work], program: Tool.worker)
         let output = Pipe()
         process.standardInput = input
         process.standardOutput = output

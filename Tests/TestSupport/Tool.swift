@@ -26,13 +26,20 @@ public enum Tool {
         return URL(fileURLWithPath: own).deletingLastPathComponent().appending(path: name).path
     }
 
-    /// A process that has not started; `environment` is added to this process's environment.
+    /// The path of `TestWorker`.
+    public static var worker: String { path("TestWorker") }
+
+    /// The Python interpreter: `HOLDFAST_PYTHON`, which `Tools/test` sets to one with the pinned modules, or `python3`.
+    public static var python: String { ProcessInfo.processInfo.environment["HOLDFAST_PYTHON"] ?? "python3" }
+
+    /// A process that has not started; it gets this process's environment, the tests' journal, and `environment`.
     public static func process(
         _ arguments: [String],
         program: String = path(),
         environment: [String: String] = [:]
     ) -> Program {
-        Program(program, arguments, ProcessInfo.processInfo.environment.merging(environment) { $1 })
+        let inherited = ProcessInfo.processInfo.environment.merging(TestJournal.environment) { $1 }
+        return Program(program, arguments, inherited.merging(environment) { $1 })
     }
 
     /// Runs a program until it ends.
@@ -81,13 +88,7 @@ public enum Tool {
         program: String = path(),
         environment: [String: String] = [:]
     ) async throws -> Outcome {
-        try await withCheckedThrowingContinuation { continuation in
-            Thread.detachNewThread {
-                continuation.resume(
-                    with: Result { try run(arguments, program: program, environment: environment) }
-                )
-            }
-        }
+        try await beside { try run(arguments, program: program, environment: environment) }
     }
 
     /// The contents of a file.
@@ -103,7 +104,7 @@ public enum Tool {
     /// - Throws: The errors of the compiler.
     public static func library(_ name: String, in directory: String) throws -> String {
         let library = "\(directory)/\(name).so"
-        let source = source("Tests/CrashTests/\(name).c").path
+        let source = source("Tests/CrashTests/Preload/\(name).c").path
         let compiled = try run(
             ["cc", "-Wall", "-Werror", "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl", "-lpthread"],
             program: "/usr/bin/env"
@@ -115,9 +116,9 @@ public enum Tool {
     }
 
     /// A file of the package, by its path from the root.
-    public static func source(_ path: String, from file: String = #filePath) -> URL {
-        URL(fileURLWithPath: file).deletingLastPathComponent().deletingLastPathComponent().deletingLastPathComponent()
-            .appending(path: path)
+    public static func source(_ path: String) -> URL {
+        URL(fileURLWithPath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
+            .deletingLastPathComponent().appending(path: path)
     }
 
     /// The rows about a store in the article "Metrics".

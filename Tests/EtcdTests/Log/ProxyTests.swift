@@ -1,0 +1,58 @@
+#if Etcd
+import EtcdLog
+import TestSupport
+import RaftApply
+import ReplayStore
+import Testing
+
+@Suite("etcd behind a proxy, and in another version", .timeLimit(.minutes(5)), .exclusive, .integration(needs: "etcd"))
+struct ProxyTests {
+    /// Proposes, reads, leads, reports and trims, as replicas do.
+    private func use(_ log: EtcdLog) async throws {
+        var reading = Reading(log, after: 0)
+        for sequence in 1...20 as ClosedRange<UInt64> {
+            let id = ProposalID(1, sequence)
+            let index = try await log.propose(command(id), as: id)
+            #expect(try await reading.next() == .entries([LogEntry(index: index, command: command(id))]))
+        }
+        try await log.lead(as: "a") { leadership in
+            _ = try await log.propose([1], as: ProposalID(2, 1), while: leadership)
+        }
+        let report = MemberReport(member: "a", syncedIndex: 1)
+        try await log.report(report)
+        #expect(try await log.members() == [report])
+        let barrier = try await log.barrier()
+        try await log.trim(through: barrier)
+        #expect(try await log.delivery(after: 0) == .compacted(through: barrier))
+        await log.close()
+    }
+
+    @Test("the log works through a proxy", arguments: EtcdProxy.Kind.allCases)
+    func proxy(kind: EtcdProxy.Kind) async throws {
+        let cluster = try await EtcdCluster(.init(members: 3))
+        let proxy = try EtcdProxy(kind, to: cluster)
+        try await use(try cluster.log(endpoints: [proxy.endpoint]))
+    }
+
+    /// nginx ends each connection in an orderly way after 1,000 calls.
+    @Test("3,000 calls through a proxy succeed", arguments: EtcdProxy.Kind.allCases)
+    func manyCalls(kind: EtcdProxy.Kind) async throws {
+        let cluster = try await EtcdCluster()
+        let proxy = try EtcdProxy(kind, to: cluster)
+        let log = try cluster.log(endpoints: [proxy.endpoint])
+        try await withThrowingTaskGroup(of: Void.self) { group in
+            for _ in 0..<30 { group.addTask { for _ in 0..<100 { _ = try await log.barrier() } } }
+            try await group.waitForAll()
+        }
+        await log.close()
+    }
+
+    @Test("the log works on etcd 3.5")
+    func newerVersion() async throws {
+        var options = EtcdCluster.Options(members: 3)
+        options.program = try EtcdCluster.newerProgram()
+        let cluster = try await EtcdCluster(options)
+        try await use(try cluster.log())
+    }
+}
+#endif

@@ -1,0 +1,62 @@
+import Foundation
+import TestSupport
+import Testing
+
+@Suite("The article Architecture", .throttled) struct ArchitectureTests {
+    private let article: String
+    /// The names of all Swift files and articles, by their paths.
+    private let files: [String: String]
+
+    init() throws {
+        let path = "Sources/Holdfast/Holdfast.docc/Architecture.md"
+        article = try String(contentsOf: Tool.source(path), encoding: .utf8)
+        var files: [String: String] = [:]
+        for folder in ["Sources", "Tools", "Tests"] {
+            for file in try FileManager.default.subpathsOfDirectory(atPath: Tool.source(folder).path) {
+                files["\(folder)/\(file)"] = URL(fileURLWithPath: file).lastPathComponent
+            }
+        }
+        self.files = files
+    }
+
+    @Test("every file that the article names exists") func names() throws {
+        let known = Set(files.values)
+        let named = article.matches(of: /`([\w+]+\.(?:swift|md))`/).map { String($0.output.1) }
+        #expect(named.count > 10)
+        for name in named { #expect(known.contains(name), "there is no \(name)") }
+        // The pictures name files without their ending.
+        let pictures = article.components(separatedBy: "```").enumerated().filter { $0.offset % 2 == 1 }.map(\.element)
+        #expect(pictures.count == 2)
+        for picture in pictures {
+            let types = picture.matches(of: /\b[A-Z][a-z]+(?:\+?[A-Z][a-z]+)*\b/).map { String($0.output) }
+            #expect(types.count > 6)
+            for name in types { #expect(known.contains("\(name).swift"), "there is no \(name).swift") }
+        }
+    }
+
+    @Test("each module imports only modules above it in the table") func modules() throws {
+        let start = try #require(article.range(of: "| module | folder | job |\n|---|---|---|\n"))
+        let rows = article[start.upperBound...].split(separator: "\n", omittingEmptySubsequences: false)
+            .prefix { $0.hasPrefix("|") }
+        let layers = rows.map { row in
+            (row.split(separator: "|").first ?? "").matches(of: /`(\w+)`/).map { String($0.output.1) }
+        }
+        // The modules of C libraries have no Swift files.
+        let sources = files.keys.filter { $0.hasPrefix("Sources/") && $0.hasSuffix(".swift") }
+        #expect(Set(layers.joined()) == Set(sources.map(Self.module)))
+        for path in sources {
+            let own = try #require(layers.firstIndex { $0.contains(Self.module(path)) }, "\(path)")
+            let text = try String(contentsOf: Tool.source(path), encoding: .utf8)
+            for match in text.matches(of: /(?m)^(?:[@\w]+ )*import (\w+)/) {
+                let layer = layers.firstIndex { $0.contains(String(match.output.1)) }
+                #expect(layer ?? 0 <= own, "\(path) imports \(match.output.1)")
+            }
+        }
+    }
+
+    /// The module of a source file: the folder in `Sources`, or the one below it if that folder groups modules.
+    private static func module(_ path: String) -> String {
+        let folders = path.split(separator: "/").map(String.init)
+        return ["HTTP", "Replication", "Storage", "Support", "Testing"].contains(folders[1]) ? folders[2] : folders[1]
+    }
+}

@@ -1,0 +1,37 @@
+import Foundation
+import TestSupport
+import Testing
+
+/// An example of the documentation.
+struct Example: Sendable, CustomTestStringConvertible {
+    var name: String
+    var file: String
+    /// Where it is compiled.
+    var source = "Examples.swift"
+    var run: @Sendable (String) async throws -> Void
+
+    var testDescription: String { name }
+
+    /// The block in the documentation, line by line.
+    func block() throws -> [String] {
+        let text = try String(contentsOf: Tool.source(file), encoding: .utf8)
+        let blocks = text.components(separatedBy: "```swift\n").dropFirst().compactMap {
+            $0.components(separatedBy: "```").first
+        }
+        .filter { !$0.hasPrefix(".package") }
+        let number = try #require(Int(name.drop { !$0.isNumber }))
+        let lines = blocks[number - 1].components(separatedBy: "\n").dropLast()
+        return Array(lines.first == "import Holdfast" ? lines.dropFirst(2) : lines)
+    }
+
+    /// The body of the function that was compiled, line by line.
+    func body() throws -> [String] {
+        let text = try String(contentsOf: Tool.source("Tests/HoldfastTests/Documentation/\(source)"), encoding: .utf8)
+        let start = try #require(text.range(of: "func \(name)(_ directory: String) async throws {\n"))
+        let rest = text[start.upperBound...]
+        let end = try #require(rest.range(of: "\n}\n"))
+        return rest[..<end.lowerBound].components(separatedBy: "\n").map {
+            $0.hasPrefix("    ") ? String($0.dropFirst(4)) : $0
+        }
+    }
+}

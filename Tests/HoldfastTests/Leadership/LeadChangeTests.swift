@@ -1,0 +1,40 @@
+import HoldfastTesting
+import Logging
+import TestSupport
+import Testing
+
+@testable import Holdfast
+
+@Suite("A change of the acting primary", .throttled) struct LeadChangeTests {
+    private let region: RegionID = "eu-west-1"
+
+    @Test("a switchover reports the dead letters of the new acting primary") func deadLetters() async throws {
+        let log = LogLines()
+        let deployment = try await Deployment(options: log.options)
+        let controller = deployment.controller
+        try await controller.append([write(1)], to: region)
+        try await controller.store.appendParked(write(2), to: "ap-northeast-1")
+        try await controller.acknowledge(region, through: 1)
+        #expect(try await controller.switchover(to: "ap-northeast-1").pending.dead == 1)
+        #expect(try await controller.switchover(to: region).pending == .empty)
+        let lines = log.all.filter { $0.message.contains(" leads now") }
+        #expect(lines.map(\.level) == [.warning, .notice])
+        #expect(lines.map { $0.metadata["holdfast.deadLetters"] } == ["1", "0"])
+        await controller.close()
+    }
+
+    @Test("the log has each change of the acting primary in one line, with the caller") func line() async throws {
+        let log = LogLines()
+        let deployment = try await Deployment(options: log.options)
+        let controller = deployment.controller
+        let old = controller.actingPrimary
+        try await controller.append([write(1)], to: ["eu-west-1", "ap-northeast-1"])
+        let new = try await controller.demoteAndPromote(old).promoted
+        #expect(
+            log.all.map(\.message).filter { $0.contains(" leads now") } == [
+                "Region '\(new)' leads now, in place of '\(old)': epoch 2; writes that it lacks: 1 queued, 0 dead letters; decided by a call"
+            ]
+        )
+        await controller.close()
+    }
+}

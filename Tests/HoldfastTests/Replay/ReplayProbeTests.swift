@@ -1,0 +1,106 @@
+import HoldfastTesting
+import Synchronization
+import TestSupport
+import Testing
+
+@testable import Holdfast
+
+private let region: RegionID = "eu-west-1"
+
+/// A region that can be away: then it answers no probe, and a send hangs until it is cancelled, or fails at once.
+private final class Target: ReplayTarget {
+    let received = Received()
+    let isAway = Atomic(false)
+    private let asked = Atomic(0)
+    private let time: ManualTime
+    private let failsAtOnce: Bool
+
+    init(_ time: ManualTime, failsAtOnce: Bool = false) { (self.time, self.failsAtOnce) = (time, failsAtOnce) }
+
+    /// The number of probes.
+    var probes: Int { asked.load(ordering: .acquiring) }
+
+    func send(_ batch: ReplayBatch) async throws {
+        if isAway.load(ordering: .relaxed) {
+            if failsAtOnce { throw RegionUnavailable("no route", isUnreachable: true) }
+            try await time.sleep(milliseconds: .max)
+        }
+        received.take(batch)
+    }
+
+    func probe() async throws {
+        defer { asked.add(1, ordering: .acquiringAndReleasing) }
+        if isAway.load(ordering: .relaxed) { throw RegionUnavailable("no route") }
+    }
+}
+
+@Suite("The probes of a replay", .timeLimit(.minutes(10)), .throttled) struct ReplayProbeTests {
+    @Test("a region that answers is never suspect, though its queue is empty and nobody sends heartbeats")
+    func idle() async throws {
+        let deployment = try await Deployment(suspectAfterMilliseconds: 4000)
+        let (controller, time) = (deployment.controller, deployment.time)
+        let target = Target(time)
+        let service = ReplayService(controller, sinks: [region: target])
+        let running = Task { try await service.run() }
+        for _ in 0..<20 {
+            time.advance(milliseconds: 1000)
+            try await until { controller.statuses.first { $0.region == region }?.lastSeen == controller.now }
+            #expect(try await controller.tick().allSatisfy { $0.region != region })
+        }
+        // Once the region is away, it becomes suspect.
+        target.isAway.store(true, ordering: .relaxed)
+        for _ in 0..<5 { time.advance(milliseconds: 1000) }
+        #expect(try await controller.tick().contains { $0.region == region && $0.kind == .suspect })
+        service.shutDown()
+        try await running.value
+        await controller.close()
+    }
+
+    @Test("a region that was away answers a probe within a second of its return, and gets its writes without a wait")
+    func back() async throws {
+        let time = SteppedTime()
+        let deployment = try await Deployment(suspectAfterMilliseconds: 60_000, source: time)
+        let controller = deployment.controller
+        // The wait after a failure is random, up to five seconds. Without probes, one of the outages would end late.
+        let settings = ReplaySettings(backoffBaseMilliseconds: .max, backoffMaxMilliseconds: .max)
+        try await controller.setReplaySettings(settings, for: region)
+        for sequence in 1...8 as ClosedRange<UInt64> {
+            let target = Target(time.manual, failsAtOnce: true)
+            target.isAway.store(true, ordering: .relaxed)
+            try await controller.append([write(sequence)], to: region)
+            let service = ReplayService(controller, sinks: [region: target])
+            let running = Task { try await service.run() }
+            // The two tasks are the replay and the probes.
+            try await time.advance(tasks: 2) { target.probes > 4 }
+            let begun = time.elapsedMilliseconds
+            target.isAway.store(false, ordering: .relaxed)
+            try await time.advance(tasks: 2) { !target.received.all.isEmpty }
+            #expect(time.elapsedMilliseconds - begun < 1000)
+            service.shutDown()
+            try await running.value
+            #expect(target.received.sequences == [sequence])
+        }
+        await controller.close()
+    }
+
+    @Test("a send that hangs since an outage begins again as soon as the region answers") func hanging() async throws {
+        let deployment = try await Deployment(suspectAfterMilliseconds: 4000)
+        let (controller, time) = (deployment.controller, deployment.time)
+        // Only the probes can end the send.
+        try await controller.setReplaySettings(ReplaySettings(timeoutMilliseconds: .max), for: region)
+        let target = Target(time)
+        let service = ReplayService(controller, sinks: [region: target])
+        let running = Task { try await service.run() }
+        try await until { target.probes == 1 }
+        target.isAway.store(true, ordering: .relaxed)
+        try await controller.append([write(1)], to: region)
+        try await until({ target.probes >= 20 }, step: { time.advance(milliseconds: 100) })
+        #expect(target.received.all.isEmpty)
+        target.isAway.store(false, ordering: .relaxed)
+        try await until({ !target.received.all.isEmpty }, step: { time.advance(milliseconds: 100) })
+        service.shutDown()
+        try await running.value
+        #expect(target.received.sequences == [1])
+        await controller.close()
+    }
+}
