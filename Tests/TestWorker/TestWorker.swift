@@ -27,6 +27,7 @@ import Platform
         case "look": lookAtStores(arguments)
         case "open": try await openStores(arguments)
         case "fork": try await forkAndDie(arguments)
+        case "many": try await openManyStores(arguments)
         case "reads": try await measureReads(arguments)
         case "replay": try await replayStores(arguments)
         case "structure": try await Structure.run(arguments)
@@ -58,6 +59,7 @@ func usage() {
           hold STORE READERS
           look|open|replay STORE...
           fork STORE
+          many DIRECTORY COUNT HEAP_MIB
           reads DIRECTORY ROUNDS
           structure make long|short STORE
           structure sweep STORE SCRATCH

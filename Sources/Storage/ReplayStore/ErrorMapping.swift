@@ -93,6 +93,15 @@ extension HoldfastError {
                 message: "The store's address space is used up. Replay and acknowledge, then run 'holdfast compact'."
             )
             field = "map"
+        } else if error == .noAddressSpace {
+            self.init(
+                code: .full,
+                message:
+                    "The process has too little address space left to map the store; a quarter is kept for the heap. "
+                    + "The store was not opened, and its data is unchanged. Close other stores, or raise the limit "
+                    + "('ulimit -v')."
+            )
+            field = "map"
         } else if error.isDatabasesFull {
             self.init(
                 code: .full,
@@ -158,6 +167,11 @@ extension HoldfastError {
                     "The file would exceed the process's limit on the size of files. Raise the limit ('ulimit -f')."
             )
             field = "fileSize"
+        case 24:
+            self.init(
+                code: .ioFailed,
+                message: "The process has too many open files. Close other stores, or raise the limit ('ulimit -n')."
+            )
         default:
             self.init(
                 code: .ioFailed,

@@ -1,4 +1,5 @@
 private import Journal
+private import LMDB
 public import Logging
 private import Platform
 
@@ -10,11 +11,14 @@ public struct StoreOptions: Sendable {
     public var compressionLevel: Int
     /// Disk space that is kept for acknowledgements on a full disk, in bytes; 1 MiB by default, at least 64 KiB.
     public var acknowledgeReserveBytes: Int
-    /// Address space that the store asks for, in bytes; 4 TiB by default.
+    /// The largest size of the store's memory map, in bytes; 4 TiB by default.
     ///
-    /// If the system refuses it, the store asks for half of it, and so on, down to 16 MiB.
+    /// The map costs no memory and no disk, but the store cannot grow beyond it while it is open.
     ///
-    /// Address space costs no memory and no disk, but the store cannot grow beyond it.
+    /// The stores of a process share its address space, and leave a quarter of it to the heap. With the default, the
+    /// first four open stores get 4 TiB each and later ones get less, but at least 28 GiB up to the thousandth. A store
+    /// also gets at least twice the size of its file, if there is room. Any other value is granted in full if it is at
+    /// most half of the available address space.
     public var mapSizeBytes: Int
     /// The store's logger.
     ///
@@ -78,7 +82,7 @@ public enum StoreLimits {
     /// The size of LMDB's reader table: one place for each reader, and one for the writing process.
     package static let readerPlaces = readersMax + 1
     /// Address space that a store asks for by default: 4 TiB.
-    public static let mapSizeBytes = 4 << 40
+    public static let mapSizeBytes = AddressSpace.defaultMapBytes
     /// LMDB databases that may be open at once: three for each of 256 regions, and room for regions that are added and
     /// removed.
     package static let databasesMax = 2048

@@ -2,6 +2,7 @@
 // without a function in older C libraries, and macros.
 #include <errno.h>
 #include <fcntl.h>
+#include <sys/auxv.h>
 #include <sys/types.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
@@ -35,6 +36,9 @@ static inline pid_t holdfast_peer(int socket) {
     getsockopt(socket, SOL_SOCKET, 17 /* SO_PEERCRED */, &peer, &length);
     return peer.process;
 }
+
+// An address in the stack of the main thread, whichever thread asks.
+static inline unsigned long holdfast_initial_stack(void) { return getauxval(AT_RANDOM); }
 
 // O_TMPFILE: creates an unnamed file in a directory.
 enum { holdfast_unnamed = 020000000 | O_DIRECTORY };

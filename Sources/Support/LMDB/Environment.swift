@@ -10,6 +10,7 @@ private import Glibc
     private let address: UInt
     /// The size of the memory map in bytes.
     package let mapSizeBytes: Int
+    private let reservation: MapReservation
 
     var pointer: OpaquePointer {
         guard let pointer = unsafe OpaquePointer(bitPattern: address) else {
@@ -40,8 +41,8 @@ private import Glibc
 
     /// Opens the environment in the file `path`, with its lock file at `path` + `-lock` unless `isDirectory`.
     ///
-    /// `mapSizeBytes`: The wanted size of the memory map; nil for the size that the writer used. If the system refuses
-    /// it, half the size is tried, down to 16 MiB.
+    /// `mapSizeBytes`: The wanted size of the memory map; nil for a map that only covers the file. ``AddressSpace``
+    /// decides how much of it is granted. If the system refuses that, half the size is tried, down to 16 MiB.
     /// `databasesMax`: The most named databases that can be open.
     /// `readersMax`: The most read transactions that can be open at once.
     package init(
@@ -61,12 +62,15 @@ private import Glibc
         }
         let isWriter = access == .readWrite
         let table = isWriter ? ReaderTable(ofEnvironment: path, isDirectory: isDirectory) : nil
-        var size = mapSizeBytes
+        var status = stat()
+        let fileBytes = unsafe stat(isDirectory ? path + "/data.mdb" : path, &status) == 0 ? Int(status.st_size) : 0
+        var wanted = mapSizeBytes ?? 1 << 20
         while true {
+            guard let reservation = MapReservation(wanted: wanted, fileBytes: fileBytes) else { throw .noAddressSpace }
             var pointer: OpaquePointer?
             try check("mdb_env_create", unsafe mdb_env_create(&pointer))
             do throws(LMDBError) {
-                if let size { try check("mdb_env_set_mapsize", unsafe mdb_env_set_mapsize(pointer, size)) }
+                try check("mdb_env_set_mapsize", unsafe mdb_env_set_mapsize(pointer, reservation.bytes))
                 try check("mdb_env_set_maxdbs", unsafe mdb_env_set_maxdbs(pointer, UInt32(databasesMax)))
                 try check("mdb_env_set_maxreaders", unsafe mdb_env_set_maxreaders(pointer, UInt32(readersMax)))
                 try check("mdb_env_open", unsafe mdb_env_open(pointer, path, flags, 0o600))
@@ -78,16 +82,17 @@ private import Glibc
                 _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
                 self.address = UInt(bitPattern: pointer)
                 self.mapSizeBytes = unsafe info.me_mapsize
+                self.reservation = reservation
                 table?.align(newest: UInt64(unsafe info.me_last_txnid))
                 if isWriter { takeNumber() }
                 return
             } catch {
                 // An environment that failed to open must be closed, and the next attempt needs a new one.
                 unsafe mdb_env_close(pointer)
-                let next = size.map { $0 / 2 } ?? 1 << 40
-                // `mmap` fails with `ENOMEM` if the address space is limited.
-                guard error.status == ENOMEM, next > 8 << 20 else { throw error }
-                size = next
+                // `mmap` fails with `ENOMEM` if no gap is large enough, as under a sanitizer.
+                guard error.status == ENOMEM else { throw error }
+                wanted = AddressSpace.roundedDown(min(wanted, reservation.bytes) / 2)
+                guard wanted >= AddressSpace.shareBytesMin else { throw .noAddressSpace }
             }
         }
     }

@@ -13,6 +13,8 @@ package struct LMDBError: Error, Sendable, Hashable, CustomStringConvertible {
 
     /// Whether the memory map has no free page left.
     package var isMapFull: Bool { status == MDB_MAP_FULL }
+    /// The error if the process has no address space for another memory map.
+    package static var noAddressSpace: Self { Self(call: "mmap", status: ENOMEM) }
     /// Whether the file is damaged.
     ///
     /// This includes `MDB_BAD_TXN`. All other failures of a transaction are reported by the call that fails, which also

@@ -116,12 +116,10 @@ struct Examination {
 
     /// Checks `ulimit -v`, because LMDB maps the data file into the address space.
     private mutating func lookAtAddressSpace() {
-        let text =
-            (try? File("/proc/self/limits", 0).read(atMost: 16_384)).map { String(decoding: $0, as: UTF8.self) } ?? ""
-        guard let line = text.split(separator: "\n").first(where: { $0.hasPrefix("Max address space") }) else { return }
-        let limit = line.split(separator: " ").dropFirst(3).first.map(String.init) ?? "unlimited"
-        guard let bytes = UInt64(limit) else { return note(.ok, "address space", "Not limited.") }
-        let limited = "Limited to \(bytesText(bytes)); the store can grow to half of that."
+        guard let bytes = VirtualMemory.limitBytes.map({ UInt64($0) }) else {
+            return note(.ok, "address space", "Not limited.")
+        }
+        let limited = "Limited to \(bytesText(bytes)); stores can use at most three quarters of that."
         if bytes > UInt64(StoreLimits.mapSizeBytes) {
             note(.ok, "address space", "\(bytesText(bytes)) may be used.")
         } else {

@@ -279,7 +279,8 @@ final class SpaceKeeper {
             nil,
             limit: "map",
             "The store's address space of \(environment.mapSizeBytes) bytes is used up. "
-                + "\(ErrorText.nothingQueued). Raise the process's limit on address space, or replay and acknowledge."
+                + "\(ErrorText.nothingQueued). Replay and acknowledge, or reopen the store, which enlarges its memory "
+                + "map as far as 'mapSizeBytes' and the process's limit on address space ('ulimit -v') allow."
         )
     }
 

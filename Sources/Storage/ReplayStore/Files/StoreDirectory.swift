@@ -241,7 +241,7 @@ package final class StoreDirectory: Sendable {
         _ = try? Environment(
             path: path,
             access: .readWrite,
-            mapSizeBytes: StoreLimits.mapSizeBytes,
+            mapSizeBytes: nil,
             databasesMax: StoreLimits.databasesMax,
             readersMax: StoreLimits.readerPlaces
         )
