@@ -67,6 +67,55 @@ import Testing
     @Test("with the default settings, a copy by 'cp -a' has every acknowledged write", .defaultSettings)
     func copiesWithDefaults() async throws { try await copies(sizes: [300_000, 20, 100_000, 5_000]) }
 
+    @Test("a copy has no gap if a large write bypasses the journal between the copy's files") func gap() async throws {
+        let deployment = try await Deployment()
+        try await deployment.controller.append([Noise.write(1, 20)], to: region)
+        let copy = deployment.directory.appending("copy")
+        try FileSystem.makeDirectory(copy)
+        let journal = try FileSystem.names(in: deployment.path).filter { $0.hasPrefix("journal.") }
+        try #require(!journal.isEmpty)
+        // The data file stays open, so that the store sees a running copy however long the appends take.
+        let data = try FileHandle(forReadingFrom: URL(fileURLWithPath: deployment.path + "/data.mdb"))
+        try data.readToEnd()?.write(to: URL(fileURLWithPath: copy + "/data.mdb"))
+        try await deployment.controller.append([Noise.write(2, 300_000)], to: region)
+        try await deployment.controller.append([Noise.write(3, 20)], to: region)
+        for name in journal {
+            try FileManager.default.copyItem(atPath: "\(deployment.path)/\(name)", toPath: "\(copy)/\(name)")
+        }
+        try data.close()
+        await deployment.controller.close()
+        let controller = try await RegionFailoverController.open(at: copy, options: .small)
+        #expect(try await controller.drain(region, max: 10).entries.map(\.write.sequence) == [1])
+        await controller.close()
+    }
+
+    @Test("journal records are never applied to a data file that lacks a transaction before them")
+    func olderDataFile() async throws {
+        let deployment = try await Deployment()
+        let (controller, path) = (deployment.controller, deployment.path)
+        // Nothing lists the directory until the end, so the store does not notice this copy.
+        for sequence in 1...2 as ClosedRange<UInt64> {
+            try await controller.append([Noise.write(sequence, 20)], to: region)
+        }
+        let older = try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb"))
+        let (note, last) = try StoreReader.open(path).look { ($0.superblock.journal, $0.lastTransaction) }
+        try await controller.append([Noise.write(3, 300_000)], to: region)
+        try await controller.append([Noise.write(4, 20)], to: region)
+
+        // A reader that a writer has overtaken in this way gets the state before the large write.
+        let tail = try JournalRecords.tail(try #require(note), in: path, besideWriter: true).tail
+        #expect(tail.transaction == last)
+
+        let copy = deployment.directory.appending("copy")
+        try copyCrashed(path, to: copy)
+        await controller.close()
+        try older.write(to: URL(fileURLWithPath: copy + "/data.mdb"))
+        #expect(await code { try await RegionFailoverController.open(at: copy, options: .small) } == .damaged)
+        let recovered = deployment.directory.appending("recovered")
+        #expect(try !StoreRecover.run(copy, to: recovered, now: Timestamp(milliseconds: 0)).isComplete)
+        #expect(try StoreReader.open(recovered).entries(of: region).map(\.write.sequence) == [1, 2, 4])
+    }
+
     @Test("the openings of a directory and of its files are told") func events() throws {
         let directory = try TemporaryDirectory()
         let events = try #require(DirectoryEvents(directory.path))

@@ -5,7 +5,10 @@ private import Platform
 ///
 /// Such a program lists the directory, and then reads one file after the other. Until it has finished, nothing that the
 /// copy needs is overwritten: LMDB keeps the pages of the present commit, and the journal uses none of its files again.
-/// So the copy has everything that was acknowledged before it began. Holdfast's own readers do not list the directory.
+/// After a transaction that bypassed the journal, no further records are written, since the copy may lack their
+/// predecessor. So the copy has everything that was acknowledged before it began, and no gap.
+///
+/// Holdfast's own readers do not list the directory.
 struct CopyWatch {
     private let directory: String
     private let environment: Environment
@@ -43,7 +46,9 @@ struct CopyWatch {
         return pin != nil
     }
 
-    /// Whether a copy is being made; call it before each checkpoint, and before a file of the journal is written over.
+    /// Whether a copy is being made.
+    ///
+    /// Call it before each checkpoint, before the first record after one, and before a journal file is overwritten.
     ///
     /// To end a watch takes some milliseconds, so a short session begins none. LMDB overwrites pages of a commit in the
     /// third one after it at the earliest.

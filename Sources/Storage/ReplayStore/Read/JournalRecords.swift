@@ -7,7 +7,10 @@ package enum JournalRecords {
     ///
     /// `besideWriter`: Whether a process may be writing the journal.
     ///
-    /// - Throws: `damaged` if a record is damaged or a file is missing.
+    /// A large transaction bypasses the journal. If a writer has committed one since `note` was read, the later records
+    /// depend on a commit that the reader does not see, so the tail ends before them.
+    ///
+    /// - Throws: `damaged` if a record is damaged, a file is missing, or the data file is older than the journal.
     static func tail(
         _ note: JournalNote,
         in directory: String,
@@ -16,6 +19,7 @@ package enum JournalRecords {
         var tail = Tail()
         var last = note.record
         guard let id = note.id else { return (tail, last) }
+        var skipped: UInt64?
         let end: JournalEnd
         do {
             end = try Journal.read(
@@ -26,6 +30,11 @@ package enum JournalRecords {
             ) { number, _, content in
                 var changes: [RowChange] = []
                 let transaction = try RowChange.read(content.span) { changes.append($0) }
+                let expected = (tail.transaction ?? note.transaction) &+ 1
+                guard transaction <= expected else {
+                    skipped = expected
+                    return
+                }
                 for change in changes { tail.apply(change) }
                 (last, tail.transaction) = (number, transaction)
             }
@@ -33,6 +42,10 @@ package enum JournalRecords {
             if case .system(let error)? = error as? JournalError { throw HoldfastError(error) }
             if besideWriter, case .missing(let path)? = error as? JournalError { throw .removed(path) }
             throw .journal("\(error)", in: directory)
+        }
+        if let skipped {
+            guard !besideWriter else { return (tail, last) }
+            throw .journal("data.mdb is older than the journal, and lacks transaction \(skipped)", in: directory)
         }
         switch end {
         case .clean: return (tail, last)

@@ -54,6 +54,12 @@ extension StoreCore {
 
     /// Writes the running transaction to the journal; false if it needs a checkpoint instead.
     private func record(onlyRemoves: Bool) throws(PersistFailure) -> Bool {
+        if hasBypassedJournal {
+            // A running copy may have read the data file before the last transaction. If it then found this one in the
+            // journal, it would contain this transaction without its predecessor.
+            guard !copies.isCopying() else { return false }
+            hasBypassedJournal = false
+        }
         do throws(JournalError) {
             if try !write(onlyRemoves: onlyRemoves, staysInFile: true) {
                 guard journal.isFileFull, !copies.isCopying(), try write(onlyRemoves: onlyRemoves, staysInFile: false)
@@ -113,6 +119,7 @@ extension StoreCore {
             if hasNewJournal, !error.isOutcomeUnknown { journal.remove() }
             throw error
         }
+        hasBypassedJournal = keepsJournal && journal.id != nil
         guard !keepsJournal else { return journal.free(through: journal.last) }
         if superblock.journal != nil {
             // Write a second checkpoint, so that neither meta page names the journal. If the newest one is damaged

@@ -33,6 +33,8 @@ package final class StoreCore {
     var journal: StoreJournal
     /// Keeps the files consistent while another program copies them.
     var copies: CopyWatch
+    /// Whether the journal is in use, but the last transaction went directly to the data file.
+    var hasBypassedJournal = false
     /// The state that other threads need to read the store, as of the last commit.
     let catalog: Lock<StoreCatalog>
     var queues: [RegionID: QueueState] = [:] { didSet { lastQueue = nil } }
