@@ -95,7 +95,9 @@ struct PlugRecoveryTests {
 
     @Test("an empty member stops if its engine goes on in the middle of the log") func middle() async throws {
         let plugs = try await Plugs(count: 2)
-        try await plugs.append(1...5)
+        // The member notices the missing entries by a command of a session that was opened in one of them.
+        let controller = ReplicatedController(plugs[0])
+        try await controller.append([Replicas.write(1)], to: "eu")
         let empty = try await Plugs.open(plugs.directory.appending("empty"), "m2")
         let index = plugs.engine.lastIndex
         let callbacks = MemoryEngine.Callbacks(
@@ -104,10 +106,8 @@ struct PlugRecoveryTests {
             restore: { _ in }
         )
         try plugs.engine.start(2, callbacks)
-        try await until {
-            try await plugs.append(6...6)
-            return empty.replica.stateMachine.failure != nil
-        }
+        try await controller.append([Replicas.write(2)], to: "eu")
+        try await until { empty.replica.stateMachine.failure != nil }
         #expect(empty.replica.stateMachine.failure?.code == .needsSnapshot)
         await plugs.end()
         await empty.close()
