@@ -20,12 +20,12 @@ import Testing
     func others() async throws {
         let full = try await Deployment(source: SystemTime())
         let alone = try await Deployment(source: SystemTime())
-        try await full.controller.setTotalLimits(TotalLimits(entriesMax: 600))
-        try await alone.controller.setTotalLimits(TotalLimits(entriesMax: 600))
+        try await full.controller.setTotalLimits(TotalLimits(entriesMax: 1200))
+        try await alone.controller.setTotalLimits(TotalLimits(entriesMax: 1200))
         // eu-west-1 takes all space that no other region has a claim to, and its callers keep trying.
         var taken: UInt64 = 0
         while await code({ try await full.controller.append([write(taken)], to: "eu-west-1") }) == nil { taken += 1 }
-        #expect(taken == 400)
+        #expect(taken == 800)
         let isDone = Atomic(false)
         async let refused: Int = {
             var refused = 0
@@ -38,6 +38,8 @@ import Testing
             }
             return refused
         }()
+        // Otherwise an error below would wait for that task for ever.
+        defer { isDone.store(true, ordering: .relaxed) }
         var besideFull: [Duration] = []
         var besideNone: [Duration] = []
         for sequence in 0..<UInt64(Rounds.count(24, thorough: 400)) {
@@ -46,7 +48,7 @@ import Testing
         }
         isDone.store(true, ordering: .relaxed)
         #expect(await refused > 0)
-        #expect(try await full.controller.pendingCount(for: "eu-west-1") == 400)
+        #expect(try await full.controller.pendingCount(for: "eu-west-1") == 800)
         let middle = { (times: [Duration]) in times.sorted()[times.count / 2] }
         let late = { (times: [Duration]) in times.sorted()[times.count * 99 / 100] }
         print(
