@@ -146,12 +146,21 @@ import Testing
             await code { try await controller.append([write(2)], to: eu, waitMilliseconds: 500) }
         }
         try await until { deployment.time.sleepers == 1 }
-        let (first, second) = (WriterHold(), WriterHold())
-        first.begin(controller)
-        try await first.held()
+        var first = WriterHold()
+        let second = WriterHold()
+        // An attempt of the append can get into the held transaction itself, and then no other attempt follows. So
+        // release the writer and hold it again, until an attempt waits behind that transaction.
         try await until {
-            controller.store.signal.wakeAll()
+            first.begin(controller)
+            try await first.held()
+            for _ in 0..<1000 where controller.staged.appends == 0 {
+                controller.store.signal.wakeAll()
+                await Task.yield()
+            }
             return controller.staged.appends == 1
+        } step: {
+            first.letGo()
+            first = WriterHold()
         }
         // This transaction contains the attempt of the append, and makes it fail.
         second.begin(controller, failingWith: HoldfastError(code: .ioFailed, message: "a test"))
