@@ -117,6 +117,26 @@ import Testing
         await controller.close()
     }
 
+    /// Holds the writer in a transaction behind which an attempt of a waiting append is staged.
+    private func holdBeforeAttempt(_ controller: RegionFailoverController) async throws -> WriterHold {
+        var hold = WriterHold()
+        // An attempt of the append can get into the held transaction itself, and then no other attempt follows. So
+        // release the writer and hold it again, until an attempt waits behind that transaction.
+        try await until {
+            hold.begin(controller)
+            try await hold.held()
+            for _ in 0..<1000 where controller.staged.appends == 0 {
+                controller.store.signal.wakeAll()
+                await Task.yield()
+            }
+            return controller.staged.appends == 1
+        } step: {
+            hold.letGo()
+            hold = WriterHold()
+        }
+        return hold
+    }
+
     @Test("an append whose waiting time is up is refused as full, and not as cancelled") func timeIsUp() async throws {
         let deployment = try await full()
         let controller = deployment.controller
@@ -124,14 +144,8 @@ import Testing
             await code { try await controller.append([write(2)], to: eu, waitMilliseconds: 500) }
         }
         try await until { deployment.time.sleepers == 1 }
-        let hold = WriterHold()
-        hold.begin(controller)
-        try await hold.held()
         // The append tries again, and this attempt has not begun when the time is up.
-        try await until {
-            controller.store.signal.wakeAll()
-            return controller.staged.appends == 1
-        }
+        let hold = try await holdBeforeAttempt(controller)
         deployment.time.advance(milliseconds: 500)
         #expect(await waiting.value == .full)
         hold.letGo()
@@ -146,22 +160,7 @@ import Testing
             await code { try await controller.append([write(2)], to: eu, waitMilliseconds: 500) }
         }
         try await until { deployment.time.sleepers == 1 }
-        var first = WriterHold()
-        let second = WriterHold()
-        // An attempt of the append can get into the held transaction itself, and then no other attempt follows. So
-        // release the writer and hold it again, until an attempt waits behind that transaction.
-        try await until {
-            first.begin(controller)
-            try await first.held()
-            for _ in 0..<1000 where controller.staged.appends == 0 {
-                controller.store.signal.wakeAll()
-                await Task.yield()
-            }
-            return controller.staged.appends == 1
-        } step: {
-            first.letGo()
-            first = WriterHold()
-        }
+        let (first, second) = (try await holdBeforeAttempt(controller), WriterHold())
         // This transaction contains the attempt of the append, and makes it fail.
         second.begin(controller, failingWith: HoldfastError(code: .ioFailed, message: "a test"))
         try await until { controller.staged.controls == 1 }
