@@ -3,13 +3,14 @@ import Glibc
 import Holdfast
 import HoldfastTesting
 import LMDB
-import Pages
 import Platform
 import ReplayFormat
 import ReplayStore
 import StoreTools
 import TestSupport
 import Testing
+
+@testable import Pages
 
 @Suite("The pages of a data file", .throttled) struct PagesTests {
     private func file(_ deployment: Deployment) throws -> PageFile {
@@ -19,6 +20,15 @@ import Testing
     /// A key whose length, even or odd, depends on its number, so that the keys of a branch page change their length.
     private static func key(_ number: UInt64) -> [UInt8] {
         Key.number(number) + [UInt8](repeating: 7, count: [0, 1, 2, 7, 40, 201][Int(number % 6)])
+    }
+
+    @Test("a page is refused if its last node ends before the page does") func unfilled() throws {
+        // A leaf of 32 bytes. Its only node begins at byte 18, and has a key of two bytes and a value of four.
+        var bytes = [UInt8](repeating: 0, count: 32)
+        (bytes[10], bytes[12], bytes[14], bytes[16], bytes[18], bytes[24]) = (2, 18, 18, 18, 4, 2)
+        #expect(try Page(bytes, number: 0).count == 1)
+        bytes[18] = 2
+        #expect(throws: PageError.self) { try Page(bytes, number: 0) }
     }
 
     /// LMDB reserves pages for a row of its free list, and may need fewer in the end.
