@@ -32,7 +32,7 @@ extension FailoverMachine {
                     silenceMilliseconds: time.milliseconds(since: regions[index].lastSeen),
                     pending: queue,
                     isBehind: isBehind(queue),
-                    obstacle: obstacle(to: regions[index])
+                    obstacle: obstacle(to: regions[index], pending)
                 )
             },
             silentCandidate: tiers.joined().first { region in
@@ -47,7 +47,7 @@ extension FailoverMachine {
     /// The indices of the regions that can be promoted, in the order of choice.
     func candidates(_ pending: [RegionID: QueueSummary], comparesAge: Bool) -> [Int] {
         tiers.flatMap { tier in
-            let live = tier.compactMap { index(of: $0) }.filter { obstacle(to: regions[$0]) == nil }
+            let live = tier.compactMap { index(of: $0) }.filter { obstacle(to: regions[$0], pending) == nil }
             let ranks = live.map { rank(of: regions[$0], pending[regions[$0].region] ?? .empty, comparesAge) }
             // The declared order decides between equal ranks, on every replica.
             return live.indices.sorted { (ranks[$0], $0) < (ranks[$1], $1) }.map { live[$0] }
@@ -64,7 +64,7 @@ extension FailoverMachine {
     }
 
     /// The reason why a region cannot be promoted without force, or at all; nil if it can.
-    func obstacle(to status: RegionStatus) -> FailoverError? {
+    func obstacle(to status: RegionStatus, _ pending: [RegionID: QueueSummary]) -> FailoverError? {
         func refusal(_ reason: String) -> FailoverError {
             FailoverError(
                 code: .illegalTransition,
@@ -76,6 +76,7 @@ extension FailoverMachine {
             )
         }
         guard !status.role.isActingPrimary else { return refusal("leads already.") }
+        guard pending[status.region]?.isDiverged != true else { return .diverged(status.region) }
         guard status.role == .secondary else {
             return refusal("cannot lead, because it was demoted: readmit it first.")
         }

@@ -165,7 +165,7 @@ extension FailoverMachine {
 
     /// The index of the region that a failover would promote now.
     private func successor(for kind: Closing.Kind, _ pending: [RegionID: QueueSummary]) throws(FailoverError) -> Int {
-        if case .failover(let region?, let force) = kind { return try findSuccessor(region, force: force) }
+        if case .failover(let region?, let force) = kind { return try findSuccessor(region, force: force, pending) }
         guard let best = candidates(pending, comparesAge: true).first else {
             throw .noSecondaryAvailable(failed: actingPrimary)
         }

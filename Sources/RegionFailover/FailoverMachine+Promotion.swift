@@ -74,7 +74,7 @@ extension FailoverMachine {
     ) throws(FailoverError) -> Promotion {
         let old = try findPrimary(failed, ifEpoch)
         try checkNoLeases("demoteAndPromote")
-        return try replace(old, by: try findSuccessor(successor, force: force), pending, now)
+        return try replace(old, by: try findSuccessor(successor, force: force, pending), pending, now)
     }
 
     /// Replaces the live acting primary with a live secondary that has received every write.
@@ -129,10 +129,14 @@ extension FailoverMachine {
     }
 
     /// The index of a region that the caller names as the next primary.
-    func findSuccessor(_ successor: RegionID, force: Bool) throws(FailoverError) -> Int {
+    func findSuccessor(_ successor: RegionID, force: Bool, _ pending: [RegionID: QueueSummary])
+        throws(FailoverError) -> Int
+    {
         let new = try find(successor)
         let isForced = force && regions[new].role == .secondary
-        if let obstacle = obstacle(to: regions[new]), !isForced { throw obstacle }
+        if let obstacle = obstacle(to: regions[new], pending), !isForced || obstacle.code == .needsResync {
+            throw obstacle
+        }
         return new
     }
 
@@ -189,7 +193,7 @@ extension FailoverMachine {
     }
 
     /// Makes a region the acting primary of a new epoch; the caller then gives the old primary its new role.
-    private mutating func promote(_ index: Int, _ now: Timestamp) throws(FailoverError) {
+    mutating func promote(_ index: Int, _ now: Timestamp) throws(FailoverError) {
         guard epoch < .max else { throw .invariantViolated("the epoch is \(epoch), the highest possible number") }
         advance(to: now)
         regions[index].role = .promotedSecondary

@@ -17,6 +17,8 @@ public struct QueueSummary: Sendable, Hashable {
     public var needsResync: Bool
     /// Whether replay to the region is paused.
     public var isPaused: Bool
+    /// Whether the region's database differs from the write-ahead log, so that it cannot become the primary at all.
+    package private(set) var isDiverged = false
 
     /// Creates a summary from its properties.
     public init(
@@ -33,5 +35,12 @@ public struct QueueSummary: Sendable, Hashable {
         self.dead = dead
         self.needsResync = needsResync
         self.isPaused = isPaused
+    }
+
+    /// The summary with ``isDiverged`` set if the region needs a resync in a deployment with a write-ahead log.
+    package func inDeployment(withWAL hasWAL: Bool) -> Self {
+        var summary = self
+        summary.isDiverged = hasWAL && needsResync
+        return summary
     }
 }

@@ -91,7 +91,14 @@ extension VerbUse {
         )
     }
 
-    private static let changing = entries + letters + roles + settings
+    private static let changing = entries + letters + roles + settings + replication
+
+    /// None of the states has a write-ahead log; `ReplicationTests` covers the stores that do.
+    private static let replication =
+        ["replication status STORE", "replication check-source STORE eu"].map {
+            VerbUse(command: $0, kind: .copies, effect: lacksWAL)
+        } + [changes("replication skip STORE eu --yes", lacksWAL), changes("replication reset STORE", lacksWAL)]
+    private static let lacksWAL: Effect = { _ throws(Refusal) in throw Refusal(status: 1) }
 
     private static let entries = [
         changes("append STORE --region eu", needsRoom: true, input: #"{"key":"new","value":"write"}"#) { facts in

@@ -37,7 +37,12 @@ package final class RegionDatabase: Sendable {
     package var outbox: RegionService.Query {
         { [relay, step] statement in
             let rows = try await beside { try relay.run(statement) }
-            if !rows.isEmpty || statement.hasPrefix("DELETE") { step() }
+            // The relay's polls of other tables depend on the time, and would give the steps other numbers in each run.
+            if statement.contains("FROM holdfast_outbox ") || statement.contains("FROM holdfast_outbox\n"),
+                !rows.isEmpty || statement.hasPrefix("DELETE")
+            {
+                step()
+            }
             return rows
         }
     }

@@ -45,6 +45,16 @@ struct ClusterStatus: Decodable {
         /// Whether the leading replica sends to this region; nil if that replica could not be asked.
         var hasAddress: Bool?
         var delivery: Delivery?
+        /// Nil unless the deployment has a write-ahead log.
+        var database: Database?
+    }
+
+    /// A region's database, as the write-ahead log knows it.
+    struct Database: Decodable {
+        /// Whether a reset of the log waits for it.
+        var isAwaited: Bool
+        /// What is wrong, as the rest of a sentence that begins with "Its database"; nil if nothing is.
+        var finding: String?
     }
 
     struct Delivery: Decodable {

@@ -56,27 +56,45 @@ final class Deliveries: Sendable {
 
     /// Returns a target that sends to `target`, and records the results.
     func watching(_ target: any ReplayTarget, _ controller: ReplicatedController) -> any ReplayTarget {
-        WatchedTarget(target: target) { [self] batch in
-            let begun = System.elapsedMilliseconds
-            do {
-                try await target.send(batch)
-                regions.withLock { $0[batch.region]?.failure = nil }
-            } catch {
-                let milliseconds = System.elapsedMilliseconds - begun
-                if let (reason, text) = await judge(error, after: milliseconds, batch.region, controller) {
-                    note(reason, text, batch)
-                }
-                throw error
-            }
-        }
+        WatchedTarget(target: target, deliveries: self, controller: controller)
     }
 
     private struct WatchedTarget: ReplayTarget {
         var target: any ReplayTarget
-        var sink: ReplaySink
+        var deliveries: Deliveries
+        var controller: ReplicatedController
 
-        func send(_ batch: ReplayBatch) async throws { try await sink(batch) }
+        func send(_ batch: ReplayBatch) async throws {
+            try await deliveries.record(batch, controller) { try await target.send(batch) }
+        }
+
+        func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
+            guard let batch else { return try await target.exchange(message, for: nil) }
+            return try await deliveries.record(batch, controller) { try await target.exchange(message, for: batch) }
+        }
+
         func probe() async throws { try await target.probe() }
+    }
+
+    private func record<Value>(
+        _ batch: ReplayBatch,
+        _ controller: ReplicatedController,
+        _ send: () async throws -> Value
+    )
+        async throws -> Value
+    {
+        let begun = System.elapsedMilliseconds
+        do {
+            let value = try await send()
+            regions.withLock { $0[batch.region]?.failure = nil }
+            return value
+        } catch {
+            let milliseconds = System.elapsedMilliseconds - begun
+            if let (reason, text) = await judge(error, after: milliseconds, batch.region, controller) {
+                note(reason, text, batch)
+            }
+            throw error
+        }
     }
 
     /// The reason and the text of an error; nil if the send ended because the service stopped.

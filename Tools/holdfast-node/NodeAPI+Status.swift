@@ -15,10 +15,17 @@ extension NodeAPI {
         let view = try await controller.view(.local)
         let sends = await sends(look, view.queues)
         let failure = look == nil ? nil : await writeFailure()
+        let wal = try await replica.stateMachine.store.read { (view) throws(HoldfastError) in try view.wal() }
+        let awaited = wal?.awaited(among: view.queues.map(\.region)) ?? []
         var regions: [JSON] = []
         for queue in view.queues {
             guard let status = try view.machine?.status(of: queue.region) else { continue }
             let settings = try await controller.replaySettings(for: queue.region, .local)
+            let database = wal.map { wal -> Members in
+                let isAwaited = awaited.contains(queue.region)
+                let finding = isAwaited || queue.needsResync ? wal.diagnosis(of: queue.region) : nil
+                return ["isAwaited": isAwaited, "finding": finding]
+            }
             regions.append(
                 .object(
                     queue.members(status) + [
@@ -27,7 +34,7 @@ extension NodeAPI {
                         ("replay", settings.members(queue.region).json),
                         ("hasAddress", sends.map { .bool($0[queue.region.rawValue] != nil) } ?? .null),
                         ("delivery", sends?[queue.region.rawValue] ?? .null),
-                    ]
+                    ] + JSON.members(["database": database?.json])
                 )
             )
         }

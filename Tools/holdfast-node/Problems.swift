@@ -156,6 +156,14 @@ extension ClusterStatus {
         }
         let write = [failure.origin, failure.incarnation.map(String.init), failure.sequence.map(String.init)]
         let identity = failure.first == failure.last ? " (\(write.compactMap(\.self).joined(separator: "/")))" : ""
+        guard region.database == nil else {
+            return Problem(
+                text:
+                    "\(region.region) cannot apply \(positionsText(failure)), and \(region.entries) writes wait: "
+                    + "\(failure.message). They are sent again until it can.",
+                next: "check the program and the database of \(region.region)"
+            )
+        }
         let settings = #"'{"attemptsMax":5,"exhausted":"park"}'"#
         return Problem(
             text:
@@ -176,6 +184,16 @@ extension ClusterStatus {
     }
 
     private func resync(_ region: Region, _ address: String) -> Problem? {
+        if let database = region.database, let finding = database.finding {
+            let effect =
+                database.isAwaited
+                ? "The write-ahead log is being reset, and nobody can write until \(region.region) has responded."
+                : "\(region.region) needs a resync, and cannot become the primary."
+            return Problem(
+                text: "\(effect) Its database \(finding).",
+                next: "on a replica's machine: holdfast replication status DIRECTORY/replica"
+            )
+        }
         guard region.needsResync else { return nil }
         return Problem(
             text:

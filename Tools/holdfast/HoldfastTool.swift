@@ -30,7 +30,7 @@ import Platform
                 ]
             ),
             CommandGroup(name: "Deliver", subcommands: [Replay.self, Ack.self, Drain.self, DeadLetterQueue.self]),
-            CommandGroup(name: "Fail over", subcommands: [Region.self]),
+            CommandGroup(name: "Fail over", subcommands: [Region.self, Replication.self]),
             CommandGroup(
                 name: "Maintain",
                 subcommands: [

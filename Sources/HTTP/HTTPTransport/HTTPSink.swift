@@ -95,14 +95,23 @@ public struct HTTPSink: ReplayTarget {
     ///   or the address is invalid, `CancellationError`, and an error with the region's answer if it refuses the batch.
     public func send(_ batch: ReplayBatch) async throws {
         // No timeout here, because the service cancels a send that takes too long.
-        try judge(try await answer(to: try request("POST", batch)))
+        try judge(try await answer(to: try request("POST", batch, body: batch.jsonLines(values: values))))
+    }
+
+    /// Posts a message of a write-ahead log to the same address as `text/plain`, and returns the body of the response.
+    ///
+    /// - Throws: The errors of ``send(_:)``.
+    public func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
+        let answer = try await answer(to: try request("POST", batch, type: "text/plain", body: message))
+        try judge(answer)
+        return Array(answer.text().utf8)
     }
 
     /// Asks whether the region's server is there; returns once it has answered.
     ///
     /// - Throws: ``RegionUnavailable`` if there is no answer, or only one of a proxy whose server is away.
     public func probe() async throws {
-        var request = try request("OPTIONS", nil)
+        var request = try request("OPTIONS", nil, body: nil)
         request.silenceSecondsMax = Self.probeSecondsMax
         let answer = try await answer(to: request)
         guard !Self.isFromProxy(answer.status) else {
@@ -120,12 +129,14 @@ public struct HTTPSink: ReplayTarget {
         }
     }
 
-    private func request(_ method: String, _ batch: ReplayBatch?) throws -> CurlRequest {
+    private func request(_ method: String, _ batch: ReplayBatch?, type: String = "application/jsonl", body: [UInt8]?)
+        throws -> CurlRequest
+    {
         var all = headers.filter { !sets($0.key) }
         if let batch { all["Holdfast-Attempt"] = "\(batch.attempt)" }
         if let epoch = epoch() { all["Holdfast-Epoch"] = "\(epoch)" }
         if let member { all["Holdfast-Member"] = member }
-        return try CurlRequest(method, url, type: "application/jsonl", all, body: batch?.jsonLines(values: values))
+        return try CurlRequest(method, url, type: type, all, body: body)
     }
 
     private func answer(to request: CurlRequest) async throws -> CurlAnswer {

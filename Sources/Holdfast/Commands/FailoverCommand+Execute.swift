@@ -28,7 +28,12 @@ extension FailoverCommand {
         switch self {
         case .append(let regions, let frames, let ifEpoch):
             let compares = version >= Self.comparingVersion
-            return try Self.append(regions, frames, ifEpoch, now, comparesRepeated: compares, &transaction)
+            let call = try transaction.appendCall(frames, to: regions, ifEpoch: ifEpoch, now: now, compares: compares)
+            return .appended(try transaction.append(call))
+        case .appendFromOutbox(let regions, let frames):
+            let call = try transaction.appendCall(frames, to: regions, ifEpoch: nil, now: now)
+            return .appended(try transaction.append(fromOutbox: call, primary: transaction.currentLead.region))
+        case .wal(let command): return try command.execute(in: &transaction, now: now)
         case .acknowledge(let region, let through, let batch, let ifEpoch):
             try transaction.checkEpoch(ifEpoch)
             return .acknowledged(try transaction.acknowledge(region, through: through, of: batch, now: now))
@@ -68,6 +73,9 @@ extension FailoverCommand {
         _ version: UInt32
     ) throws(HoldfastError) -> FailoverOutcome {
         if case .resume(let region, let until?) = self { try transaction.checkPause(region, until: until) }
+        if case .clearResync(let region) = self, try transaction.summaries(now: now)[region]?.isDiverged == true {
+            throw .markClearsItself(region)
+        }
         let outcome = try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
             try decide(&machine, pending, now, version)
         } then: { (transaction) throws(HoldfastError) in
@@ -164,35 +172,6 @@ extension FailoverCommand {
             try transaction.reconfigure(new, limits, now: now)
         }
     }
-
-    // MARK: Appending
-
-    private static func append(
-        _ regions: [RegionID],
-        _ frames: [LogFrame],
-        _ ifEpoch: UInt64?,
-        _ now: Timestamp,
-        comparesRepeated: Bool,
-        _ transaction: inout StoreTransaction
-    ) throws(HoldfastError) -> FailoverOutcome {
-        try AppendCall.checkRegions(regions)
-        let call: AppendCall
-        do throws(HoldfastError) {
-            call = try AppendCall(
-                frames,
-                to: regions,
-                ifEpoch: ifEpoch,
-                enqueuedAt: now,
-                codec: transaction.core.codec,
-                comparesRepeated: comparesRepeated
-            )
-        } catch {
-            // These bytes are unreadable on every replica, so refuse the command instead of reporting a damaged store.
-            guard error.code == .damaged else { throw error }
-            throw .invalid(field: "frames", error.message)
-        }
-        return .appended(try transaction.append(call))
-    }
 }
 
 extension FailoverCommand.ClosingStep {
@@ -210,6 +189,8 @@ extension FailoverCommand.ClosingStep {
             )
             return .count(number, isLast: true)
         case .failover(let failed, let kind, let ifEpoch):
+            // Refuse now what would be refused after the wait, during which nobody can write.
+            if case .failover(let region?, _) = kind, pending[region]?.isDiverged == true { throw .diverged(region) }
             return .count(try machine.closeForFailover(of: failed, kind, ifEpoch: ifEpoch, now: now), isLast: true)
         case .finish(let number):
             return try machine.finishClosing(number, pending: pending, now: now).map { .promotion($0) } ?? .done
@@ -221,6 +202,39 @@ extension FailoverCommand.ClosingStep {
 }
 
 extension StoreTransaction {
+    /// The acting primary and the epoch, with the changes of this transaction.
+    var currentLead: Lead {
+        guard let failover = core.failover else { preconditionFailure("a store without a deployment has no primary") }
+        return Lead(failover.working)
+    }
+
+    /// Checks the frames of a command.
+    ///
+    /// `compares`: Whether a write with a known identity is compared with the queued write of that identity.
+    func appendCall(
+        _ frames: [LogFrame],
+        to regions: [RegionID],
+        ifEpoch: UInt64?,
+        now: Timestamp,
+        compares: Bool = true
+    ) throws(HoldfastError) -> AppendCall {
+        try AppendCall.checkRegions(regions)
+        do throws(HoldfastError) {
+            return try AppendCall(
+                frames,
+                to: regions,
+                ifEpoch: ifEpoch,
+                enqueuedAt: now,
+                codec: core.codec,
+                comparesRepeated: compares
+            )
+        } catch {
+            // These bytes are unreadable on every replica, so refuse the command instead of reporting a damaged store.
+            guard error.code == .damaged else { throw error }
+            throw .invalid(field: "frames", error.message)
+        }
+    }
+
     /// Throws `staleEpoch` if the caller expects another epoch than the current one.
     func checkEpoch(_ expected: UInt64?) throws(HoldfastError) {
         try core.failover?.decide { (machine) throws(FailoverError) in try machine.checkEpoch(expected) }

@@ -46,6 +46,10 @@ package enum FailoverCommand: Sendable, Hashable {
     case setAttempts(RegionID, at: QueuePlace, UInt32)
     /// Makes this version define the effect of all later commands of a replicated log.
     case raiseVersion(UInt32)
+    /// A change of the write-ahead log; from ``walVersion`` on.
+    case wal(WALCommand)
+    /// An append that detects a restored outbox and counts late writes; from ``walVersion`` on.
+    case appendFromOutbox([RegionID], [LogFrame])
 
     /// The steps of a ``Closing``; all but the first ones name its number.
     package enum ClosingStep: Sendable, Hashable {
@@ -85,13 +89,15 @@ package enum FailoverCommand: Sendable, Hashable {
     }
 
     /// The newest version of the commands' effects that this program knows.
-    package static let versionMax: UInt32 = 3
+    package static let versionMax: UInt32 = 4
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     ///
     /// In older versions, the identity alone makes a write a duplicate.
     static let comparingVersion: UInt32 = 2
     /// From this version on, a failover prefers regions that are not behind, and the caller can name the successor.
     package static let choosingVersion: UInt32 = 3
+    /// From this version on, a deployment can use write-ahead replication.
+    package static let walVersion: UInt32 = 4
 }
 
 /// The outcome of a command: a result, or a refusal that changed nothing.
@@ -103,7 +109,7 @@ package enum FailoverOutcome: Sendable, Hashable {
     case acknowledged(AcknowledgeReceipt)
     case drained(DrainReceipt)
     /// The number of entries that were parked or of dead letters that were settled, and whether these were the last
-    /// ones; or the number of a new closing.
+    /// ones; or the number of a new closing; or the fence of the write-ahead log.
     case count(UInt64, isLast: Bool)
     case refused(HoldfastError)
 

@@ -29,6 +29,8 @@ package final class ControlSession: Sendable {
         "park": ["region", "queue", "first", "through", "byKey", "attempts", "reason", "rowBytes"],
         "retry-dead": ["region", "all", "positions", "keyBase64"],
         "drop-dead": ["region", "all", "positions", "keyBase64"],
+        "wal-start": [], "wal-append": ["region", "log", "base", "fence", "raisesFence"], "wal-reset": ["log"],
+        "wal-skip": ["region"],
     ]
     /// The longest wait that a request can ask for, in milliseconds.
     private static let waitMax: UInt32 = 60_000
@@ -57,6 +59,7 @@ package final class ControlSession: Sendable {
         try check(request)
         switch request.kind {
         case "append": return ControlMessage("ok", try await append(request, target).members)
+        case "wal-append": return ControlMessage("ok", try await target.appendToWAL(request).members)
         case "hello": return ControlMessage("ok", try hello(request, target))
         case "look":
             try await target.updateFiles()
@@ -112,7 +115,9 @@ package final class ControlSession: Sendable {
             throw Self.unknown("\"\(printable(String(name.prefix(64))))\" in the request '\(request.kind)'")
         }
         if case .none = request.content { return }
-        guard request.kind == "append" else { throw .malformed("only 'append' has more than one line") }
+        guard request.kind == "append" || request.kind == "wal-append" else {
+            throw .malformed("only 'append' and 'wal-append' have more than one line")
+        }
     }
 
     private static func unknown(_ what: String) -> HoldfastError {

@@ -9,6 +9,8 @@ package protocol ControlTarget: StoreQueues {
     /// The failover machine as this process knows it, after a commit; nil before a log has a deployment.
     var machine: FailoverMachine? { get }
     var leases: LeaseBook { get }
+    /// The version of the commands in use; a replicated log keeps an older one until its upgrade is complete.
+    var commandVersion: UInt32 { get }
 
     /// The machine with every change that was durable before this call, and with no other one.
     func newest() async throws(HoldfastError) -> FailoverMachine
@@ -49,6 +51,7 @@ extension OwnQueues: ControlTarget {
     package var isReplica: Bool { false }
     package var machine: FailoverMachine? { controller.failover.committed }
     package var leases: LeaseBook { controller.leases }
+    package var commandVersion: UInt32 { FailoverCommand.versionMax }
 
     package func newest() async throws(HoldfastError) -> FailoverMachine {
         // The transaction fails if another process has taken the store, and its end waits for the disk.

@@ -45,7 +45,9 @@ extension ControlMessage {
         case .retryDead(let region, let selection, _): self.init("retry-dead", selection.members(region))
         case .dropDead(let region, let selection, _): self.init("drop-dead", selection.members(region))
         case .setLease(let milliseconds): self.init("set-lease", ["leaseMs": milliseconds])
-        case .configure, .closing, .observe, .append, .drain, .raiseVersion: return nil
+        case .wal(.reset(let log, _)): self.init("wal-reset", ["log": log])
+        case .wal(.skip(let region)): self.init("wal-skip", ["region": region])
+        case .configure, .closing, .observe, .append, .appendFromOutbox, .drain, .raiseVersion, .wal: return nil
         }
     }
 }
@@ -55,6 +57,13 @@ extension FailoverCommand {
     init(_ kind: String, _ members: Members) throws(JSONError) {
         if kind == "set-lease" {
             self = .setLease(try members.optional("leaseMs"))
+            return
+        }
+        if kind == "wal-start" || kind == "wal-reset" {
+            let nonce = UInt64.random(in: 0 ... .max)
+            self = .wal(
+                kind == "wal-start" ? .start(nonce: nonce) : .reset(ifLog: try members.optional("log"), nonce: nonce)
+            )
             return
         }
         if kind == "set-total-limits" {
@@ -81,6 +90,7 @@ extension FailoverCommand {
             self = .pause(region, reason: try members.optional("reason") ?? "", until: try members.optional("untilMs"))
         case "resume": self = .resume(region, until: try members.optional("untilMs"))
         case "clear-resync": self = .clearResync(region)
+        case "wal-skip": self = .wal(.skip(region))
         case "ack":
             let batch = try members.optional("batch", Members.self).map(SentBatch.init)
             self = .acknowledge(region, through: try members.required("through"), batch: batch, ifEpoch: epoch)

@@ -1,4 +1,5 @@
 public import RegionFailover
+internal import ReplayFormat
 public import ReplayStore
 
 /// The health of the store and of every region at one moment.
@@ -57,6 +58,8 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
     public var actingPrimary: RegionID
     /// Every region, in byte order of the names; empty if the store cannot be read.
     public var regions: [Region]
+    /// The regions whose databases a reset of the write-ahead log waits for; nobody can write until this is empty.
+    public var awaitedRegions: [RegionID] = []
 
     /// The problems that do not belong to a single region, in a few words each.
     public var concerns: [String] {
@@ -64,6 +67,9 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         if let failure { concerns.append("store: \(failure.code)") }
         if let tickFailure, failure == nil { concerns.append("the last tick failed: \(tickFailure.code)") }
         if let spaceRefusal { concerns.append("no space for appends: \(spaceRefusal.field ?? "disk")") }
+        if !awaitedRegions.isEmpty {
+            concerns.append("the write-ahead log waits for \(awaitedRegions.map(\.rawValue).joined(separator: ", "))")
+        }
         if let totalUse, totalUse >= 0.8 {
             concerns.append(totalUse >= 1 ? "at the limit of all queues" : "above 80 % of the limit of all queues")
         }
@@ -113,6 +119,8 @@ extension Health {
             spaceRefusal = store.spaceRefusal
             let queues = try await store.statistics()
             totalUse = try await store.totalLimits().use(of: queues)
+            let wal = try await store.read { (view) throws(HoldfastError) in try view.wal() }
+            awaitedRegions = wal?.awaited(among: queues.map(\.region)) ?? []
             for queue in queues {
                 guard let status = machine.statuses.first(where: { $0.region == queue.region }) else { continue }
                 status.report()

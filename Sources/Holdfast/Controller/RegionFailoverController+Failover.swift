@@ -115,7 +115,8 @@ extension RegionFailoverController {
     /// - Throws: ``HoldfastError``, with `closed`, `damaged` or `ioFailed`.
     public func plan() async throws(HoldfastError) -> FailoverPlan {
         let queues = try await statistics()
-        return failover.committed.plan(queues, now: now)
+        let hasWAL = try await store.read { $0.superblock.hasWAL }
+        return failover.committed.plan(queues, hasWAL: hasWAL, now: now)
     }
 
     /// Sets `detectorPauseAfterMilliseconds` to `suspectAfterMilliseconds`, if the configuration has no useful value.
@@ -301,11 +302,12 @@ extension FailoverMachine {
     /// `version`: The version of the commands that a replicated log uses.
     package func plan(
         _ queues: [QueueStatistics],
+        hasWAL: Bool,
         now: Timestamp,
         version: UInt32 = FailoverCommand.versionMax
     ) -> FailoverPlan {
         let known = Dictionary(queues.map { ($0.region, $0) }) { first, _ in first }
-        let pending = known.mapValues { QueueSummary($0, now: now) }
+        let pending = known.mapValues { QueueSummary($0, now: now).inDeployment(withWAL: hasWAL) }
         var plan = plan(pending, comparesAge: version >= FailoverCommand.choosingVersion)
         for index in plan.regions.indices {
             guard let queue = known[plan.regions[index].status.region] else { continue }

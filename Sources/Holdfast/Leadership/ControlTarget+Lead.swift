@@ -1,5 +1,6 @@
 private import Platform
 package import RegionFailover
+internal import ReplayFormat
 package import ReplayStore
 
 // What both controllers do for the writers of the regions.
@@ -26,7 +27,23 @@ extension ControlTarget {
         await endOverdueClosing()
         // A refusal is safe from any state.
         let known = try present()
-        return Lease(known.lease(for: region) == nil ? known : try await newest(), for: region)
+        var lease = Lease(known.lease(for: region) == nil ? known : try await newest(), for: region)
+        if lease.validMilliseconds > 0, lease.lead.epoch > 1 { lease.backlog = try await backlog(of: lease.lead) }
+        return lease
+    }
+
+    /// The length of the primary's queue, if its first write was queued before the promotion.
+    ///
+    /// Later writes do not count: a former primary can relay one at any time, and it may never apply.
+    private func backlog(of lead: Lead) async throws(HoldfastError) -> UInt64? {
+        try await read { (view) throws(HoldfastError) in
+            guard !view.superblock.hasWAL, let row = try view.regionRow(lead.region), row.entries > 0 else {
+                return nil
+            }
+            // A deployment without a history does not know the time of the promotion.
+            let promoted = view.keptChanges().changes.last { $0.event.lead != nil }?.event.at
+            return promoted.map { row.oldestEnqueuedAt <= $0 } ?? true ? row.entries : nil
+        }
     }
 
     /// The lead, once its epoch is above `epoch`, or after the time.

@@ -28,6 +28,8 @@ public final class LeadKeeper: Sendable {
     private let isDrained: @Sendable () async throws -> Bool
     private let time: any TimeSource
     private let logger: Logger
+    /// Whether a promoted region writes only after it has received the writes of its predecessor.
+    private let waitsForBacklog: Bool
     /// Below 2^53, since some decoders of JSON round greater numbers.
     private let process = UInt64.random(in: 1..<1 << 53)
     private let state = Lock(State())
@@ -57,14 +59,26 @@ public final class LeadKeeper: Sendable {
     ///   - ask: Gives a request to ``DeploymentController/lease(_:)``, and returns the answer to that very request. It must
     ///     end soon after its task is cancelled.
     ///   - isDrained: Whether everything that the region has committed is in the queues.
-    public init(
+    public convenience init(
         region: RegionID,
         time: any TimeSource = SystemTime(),
         logger: Logger = Logger(label: "holdfast"),
         ask: @escaping @Sendable (LeaseRequest) async throws -> Lease,
         isDrained: @escaping @Sendable () async throws -> Bool = { true }
     ) {
+        self.init(region: region, time: time, logger: logger, waitsForBacklog: false, ask: ask, isDrained: isDrained)
+    }
+
+    init(
+        region: RegionID,
+        time: any TimeSource,
+        logger: Logger,
+        waitsForBacklog: Bool,
+        ask: @escaping @Sendable (LeaseRequest) async throws -> Lease,
+        isDrained: @escaping @Sendable () async throws -> Bool
+    ) {
         (self.region, self.time, self.logger, self.ask, self.isDrained) = (region, time, logger, ask, isDrained)
+        self.waitsForBacklog = waitsForBacklog
     }
 
     /// The lead by the last answer; nil before the first one.
@@ -116,6 +130,8 @@ public final class LeadKeeper: Sendable {
                 "the lead is moving away from '\(answer.lead.region)', as closing \(closing). Try again in a moment"
         } else if let lead = state.answer?.lead, lead.region != region {
             reason = "region '\(lead.region)' leads, in epoch \(lead.epoch). Send the write there"
+        } else if waitsForBacklog, let backlog = state.answer?.backlog {
+            reason = "it was promoted, and must first apply its queue of \(backlog) writes. See 'holdfast queues STORE'"
         } else {
             reason =
                 "it has no lease. \(state.failure ?? "The controller has not answered in time, or run() is not running")"
@@ -160,7 +176,9 @@ public final class LeadKeeper: Sendable {
             let answer = try await answer(to: request, within: max(1000, 8 * againMilliseconds))
             state.withLock { state in
                 (state.answer, state.failure) = (answer, nil)
-                if answer.validMilliseconds > 0 {
+                if waitsForBacklog, answer.backlog != nil {
+                    state.grant = nil
+                } else if answer.validMilliseconds > 0 {
                     state.grant = (answer.lead.epoch, sent + answer.validMilliseconds / 2)
                 } else if answer.asksDrained || answer.lead.epoch != state.grant?.epoch {
                     state.grant = nil

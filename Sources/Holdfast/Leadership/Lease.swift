@@ -56,6 +56,8 @@ public struct Lease: Sendable, Hashable {
     public var closing: UInt64?
     /// Whether the process is asked to confirm that closing: see ``LeaseRequest/drained``.
     public var asksDrained: Bool
+    /// The length of the primary's queue while that still has writes from before its promotion; otherwise nil.
+    var backlog: UInt64?
 
     /// Creates an answer from the values that your transport has brought.
     public init(lead: Lead, validMilliseconds: Int64, againMilliseconds: Int64, closing: UInt64?, asksDrained: Bool) {
@@ -78,6 +80,7 @@ public struct Lease: Sendable, Hashable {
     package var members: Members {
         let more: Members = [
             "validMs": validMilliseconds, "againMs": againMilliseconds, "closing": closing, "asksDrained": asksDrained,
+            "backlog": backlog,
         ]
         return Members(lead.members.all + more.all)
     }
@@ -85,7 +88,7 @@ public struct Lease: Sendable, Hashable {
     package init(_ members: Members) throws(JSONError) {
         (lead, closing) = (try Lead(members), try members.optional("closing"))
         (validMilliseconds, againMilliseconds) = (try members.required("validMs"), try members.required("againMs"))
-        asksDrained = try members.required("asksDrained")
+        (asksDrained, backlog) = (try members.required("asksDrained"), try members.optional("backlog"))
     }
 }
 

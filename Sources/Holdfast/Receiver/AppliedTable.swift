@@ -53,7 +53,7 @@ public enum AppliedTable {
         effect: (_ new: [OutstandingWrite]) throws -> Value
     ) throws -> Value {
         _ = try query(lock)
-        let step = try Step(writes, epoch, rows: query(select(writes)))
+        let step = try Step(writes, epoch, rows: query(select(writes.map(\.origin))))
         let claimed = try RequestTable.claims(step.new.map(\.clock)).flatMap(query)
         let value = try effect(RequestTable.unrepeated(step.new, claimed: claimed))
         for statement in step.statements { _ = try query(statement) }
@@ -69,7 +69,7 @@ public enum AppliedTable {
         effect: (_ new: [OutstandingWrite]) async throws -> Value
     ) async throws -> Value {
         _ = try await query(lock)
-        let step = try Step(writes, epoch, rows: await query(select(writes)))
+        let step = try Step(writes, epoch, rows: await query(select(writes.map(\.origin))))
         var claimed: [String] = []
         for claim in RequestTable.claims(step.new.map(\.clock)) { claimed += try await query(claim) }
         let value = try await effect(RequestTable.unrepeated(step.new, claimed: claimed))
@@ -93,13 +93,27 @@ public enum AppliedTable {
         """
     }
 
-    private static func select(_ writes: [OutstandingWrite]) -> String {
+    static func select(_ origins: [RegionID]) -> String {
         // The name of a region has no characters that need an escape.
-        let origins = Set(writes.map(\.origin)).sorted().map { ", '\($0)'" }.joined()
+        let origins = Set(origins).sorted().map { ", '\($0)'" }.joined()
         return """
             SELECT origin || ' ' || kind || ' ' || incarnation || ' ' || first || ' ' || last FROM holdfast_applied
             WHERE origin IN (''\(origins))
             """
+    }
+
+    /// Parses a result of ``select(_:)``: applied writes, or the highest epoch.
+    static func parse(_ row: String) throws(HoldfastError) -> (row: AppliedRow?, epoch: UInt64?) {
+        let fields = row.split(separator: " ", omittingEmptySubsequences: false)
+        let numbers = fields.dropFirst().compactMap { Int64($0) }.map { UInt64(bitPattern: $0) }
+        guard numbers.count == 4 else { throw .appliedTable(row) }
+        guard !fields[0].isEmpty else { return (nil, numbers[3]) }
+        guard let origin = RegionID(utf8: fields[0].utf8),
+            let kind = UInt8(exactly: numbers[0]).flatMap({ AppliedRow.Kind(rawValue: $0) })
+        else { throw .appliedTable(row) }
+        return (
+            AppliedRow(kind: kind, origin: origin, incarnation: numbers[1], first: numbers[2], last: numbers[3]), nil
+        )
     }
 
     /// The decision about a batch.
@@ -112,19 +126,9 @@ public enum AppliedTable {
             var highest = FencingEpoch()
             var known: [AppliedRow] = []
             for row in rows {
-                let fields = row.split(separator: " ", omittingEmptySubsequences: false)
-                let numbers = fields.dropFirst().compactMap { Int64($0) }.map { UInt64(bitPattern: $0) }
-                guard numbers.count == 4 else { throw .appliedTable(row) }
-                if fields[0].isEmpty {
-                    highest = FencingEpoch(highest: numbers[3])
-                    continue
-                }
-                guard let origin = RegionID(utf8: fields[0].utf8),
-                    let kind = UInt8(exactly: numbers[0]).flatMap({ AppliedRow.Kind(rawValue: $0) })
-                else { throw .appliedTable(row) }
-                known.append(
-                    AppliedRow(kind: kind, origin: origin, incarnation: numbers[1], first: numbers[2], last: numbers[3])
-                )
+                let (applied, epoch) = try AppliedTable.parse(row)
+                if let applied { known.append(applied) }
+                if let epoch { highest = FencingEpoch(highest: epoch) }
             }
             var stored: [String] = []
             if let epoch, try highest.admit(epoch) { stored.append(AppliedTable.epochRow(epoch)) }

@@ -22,11 +22,24 @@ extension ControllerLink {
     }
 
     func append(_ writes: [OutstandingWrite], to regions: [RegionID]) async throws {
-        let answer = try await ask(ControlMessage("append", ["regions": regions], .writes(writes)))
-        // An outbox deletes its writes after this, so the "ok" of some other server must not count.
-        guard (try? answer.members.required("queued")) == true else {
+        _ = try await ask(
+            ControlMessage("append", ["regions": regions], .writes(writes)),
+            expecting: "queued",
+            Bool.self
+        )
+    }
+
+    /// Sends a request, and returns a member of the response.
+    ///
+    /// Writes are deleted or committed after this, so the "ok" of some other server must not count.
+    func ask<Value: JSONReadable>(_ request: ControlMessage, expecting name: String, _ type: Value.Type) async throws
+        -> Value
+    {
+        let answer = try await ask(request)
+        guard let value = try? answer.members.required(name, type) else {
             throw RegionUnavailable("the answer is not that of a controller: check the link's address")
         }
+        return value
     }
 
     private func ask(_ request: ControlMessage) async throws -> ControlMessage {
@@ -41,16 +54,32 @@ extension ControlTarget {
     package func answer(linked message: [UInt8]) async -> [UInt8] {
         do throws(HoldfastError) {
             let request = try ControlMessage(decoding: message[...])
-            guard request.kind == "lease" || request.kind == "append" else {
-                throw .malformed("a link takes only 'lease' and 'append'")
+            guard ["lease", "append", "wal-start", "wal-append"].contains(request.kind) else {
+                throw .malformed("a link takes only 'lease', 'append', 'wal-start' and 'wal-append'")
             }
-            let answer = try await ControlSession(by: "a link") { self }.answer(request) { _ in }
+            if request.kind == "append", case .writes(let writes) = request.content, request.members.all.count == 1,
+                let regions = try? request.members.required("regions", [RegionID].self)
+            {
+                try await append(fromOutbox: writes, to: regions)
+            } else {
+                let answer = try await ControlSession(by: "a link") { self }.answer(request) { _ in }
+                guard request.kind == "append" else { return answer.linked }
+            }
             // The receipts for many regions would be longer than a link reads.
-            return (request.kind == "append" ? ControlMessage("ok", ["queued": true]) : answer).linked
+            return ControlMessage("ok", ["queued": true]).linked
         } catch {
             return ControlMessage(error).linked
         }
     }
+}
+
+/// The link to a controller in the same process.
+struct LocalLink: ControllerLink {
+    private let queues: OwnQueues
+
+    init(_ controller: RegionFailoverController) { queues = OwnQueues(controller) }
+
+    func send(_ message: [UInt8]) async -> [UInt8] { await queues.answer(linked: message) }
 }
 
 extension ControlMessage {

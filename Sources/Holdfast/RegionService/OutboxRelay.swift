@@ -4,63 +4,111 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// Moves the writes of an outbox to the queues, also those from before a crash.
-final class OutboxRelay: Sendable {
-    /// The pause after a failure, and between two looks for the writes of other processes.
+/// Moves the writes of an outbox to the queues, also those from before a crash, and watches for signs that the database
+/// was restored or copied.
+final class OutboxRelay: RegionWorker {
+    /// The pause after a failure, and between two polls for the writes of other processes.
     private static let pauseMilliseconds: Int64 = 200
+    /// The interval between two searches for gaps, and the one after a failed search: not every database has the table.
+    private static let (auditMilliseconds, failedAuditMilliseconds): (Int64, Int64) = (1000, 60_000)
 
-    /// The error of the last attempt; nil if it succeeded.
     let failure = Lock<(any Error)?>(nil)
+    let stop = WorkerStop()
+    /// The writes of other regions that the database lacks, as of the last search.
+    let gaps = Lock<[AppliedGap]>([])
     private let region: RegionID
+    private let others: [RegionID]
     private let query: RegionService.Query
+    private let append: @Sendable ([OutstandingWrite], [RegionID]) async throws -> Void
     private let logger: Logger
-    private let append: @Sendable ([OutstandingWrite]) async throws -> Void
-    /// Changes with each saved write, and ends when the relay is to finish.
-    private let saved = QueueSignal()
-    private let finished = QueueSignal()
+    /// The last wall time at which the outbox was known not to be a copy; at first the start of the service.
+    private let ownedAt = Lock(System.wallMilliseconds)
 
     init(
         _ region: RegionID,
+        to others: [RegionID],
         _ query: @escaping RegionService.Query,
         _ logger: Logger,
-        append: @escaping @Sendable ([OutstandingWrite]) async throws -> Void
+        append: @escaping @Sendable ([OutstandingWrite], [RegionID]) async throws -> Void
     ) {
-        (self.region, self.query, self.logger, self.append) = (region, query, logger, append)
+        (self.region, self.others, self.query, self.logger, self.append) = (region, others, query, logger, append)
     }
 
-    func isEmpty() async throws -> Bool { try await query("SELECT 'x' FROM holdfast_outbox LIMIT 1").isEmpty }
+    func isDrained() async throws -> Bool { try await query("SELECT 'x' FROM holdfast_outbox LIMIT 1").isEmpty }
 
-    func wake() { saved.wake(region) }
-
-    /// Lets ``run()`` end once the outbox is empty or an attempt fails, and waits for that.
-    func finish(within milliseconds: Int64) async {
-        saved.end()
-        await finished.wait(for: nil, after: 0, atMost: milliseconds)
-    }
-
-    func run() async {
-        defer { finished.end() }
+    func work() async {
         let outage = Seldom()
+        var auditAt = System.elapsedMilliseconds
         while !Task.isCancelled {
-            let (version, isLast) = (saved.version(of: nil), saved.isEnded)
+            let (version, isLast) = (stop.wakeUps.version(of: nil), stop.wakeUps.isEnded)
+            if System.elapsedMilliseconds >= auditAt {
+                let isAudited = await audit()
+                auditAt =
+                    System.elapsedMilliseconds + (isAudited ? Self.auditMilliseconds : Self.failedAuditMilliseconds)
+            }
             do {
-                let hasMoved = try await OutboxTable.relay(from: region, query: query, append: append) != nil
+                let hasMoved = try await relay()
                 failure.withLock { $0 = nil }
                 if outage.end() { logger.notice("The outbox is emptied again") }
                 if hasMoved { continue }
                 if isLast { return }
-                await saved.wait(for: nil, after: version, atMost: Self.pauseMilliseconds)
+                await stop.wakeUps.wait(for: nil, after: version, atMost: Self.pauseMilliseconds)
             } catch {
                 failure.withLock { $0 = error }
                 if outage.turn() != nil {
-                    logger.warning(
+                    warn(
                         "Saved writes do not reach the queues; they stay in the outbox, and the relay tries again",
-                        metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"]
+                        error
                     )
                 }
                 if isLast { return }
                 try? await Task.sleep(for: .milliseconds(Self.pauseMilliseconds))
             }
         }
+    }
+
+    /// Appends the first saved writes; returns whether the outbox may have more.
+    private func relay() async throws -> Bool {
+        let now = System.wallMilliseconds
+        let copied = try await OutboxRepair.adopt(for: region, ownedAt: ownedAt.withLock { $0 }, query: query)
+        ownedAt.withLock { $0 = now }
+        if copied > 0 {
+            logger.warning(
+                "The database is a copy from another region; the writes in its outbox were moved to holdfast_outbox_copied",
+                metadata: ["holdfast.region": "\(region)", "holdfast.entries": "\(copied)"]
+            )
+        }
+        do {
+            return try await OutboxTable.relay(from: region, query: query) { try await append($0, others) }
+                != nil
+        } catch let error as HoldfastError where error.code == .identityConflict {
+            guard error.field == HoldfastError.outboxField, let first = error.identity else { throw error }
+            try await OutboxRepair.renumber(first.incarnation, from: first.sequence, query: query)
+            warn(
+                "The database was restored, and lacks writes that other regions have; new writes are renumbered",
+                error
+            )
+            return true
+        }
+    }
+
+    /// Searches the applied writes for gaps, and logs each new one; returns false if the search has failed.
+    private func audit() async -> Bool {
+        guard let found = try? await AppliedTable.gaps(of: others, query: query) else { return false }
+        let known = gaps.withLock { exchange(&$0, with: found) }
+        for gap in found where !known.contains(gap) {
+            logger.warning(
+                "The database lacks writes of another region; it was restored or emptied, or the writes were set aside",
+                metadata: [
+                    "holdfast.region": "\(region)", "holdfast.origin": "\(gap.origin)",
+                    "holdfast.incarnation": "\(gap.incarnation)", "holdfast.sequences": "\(gap.sequences)",
+                ]
+            )
+        }
+        return true
+    }
+
+    private func warn(_ message: Logger.Message, _ error: any Error) {
+        logger.warning(message, metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"])
     }
 }

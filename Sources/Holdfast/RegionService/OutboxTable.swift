@@ -11,16 +11,18 @@ internal import ReplayStore
 ///
 /// ```
 /// try await database.write { db in
-///     try db.execute(sql: "…")  // Your change.
 ///     for statement in OutboxTable.insertion(key: "order:7", value: json) { try db.execute(sql: statement) }
+///     try db.execute(sql: "…")  // Your change.
 /// }
 /// ```
 ///
 /// The database numbers the writes in the order of the commits, without gaps. For this, the transactions that insert a
-/// write wait for each other from that statement on: make it the last one.
+/// write wait for each other from that statement on. Run it before your change, as `save` does: otherwise two changes on
+/// PostgreSQL can run in another order than their writes.
 ///
-/// If you restore the database from a backup, run `DELETE FROM holdfast_outbox_counter` before the first new write.
-/// Otherwise new writes get the numbers of lost ones, and count as repeated.
+/// A ``RegionService`` notices if the database was restored, or copied from another region. If you call `relay` yourself,
+/// run `DELETE FROM holdfast_outbox_counter` after a restore, before the first new write. Otherwise new writes get the
+/// numbers of lost ones, and count as repeated.
 public enum OutboxTable {
     /// The statements that create the tables if they do not exist; SQLite from 3.24 on and PostgreSQL take them.
     public static let schema = [
@@ -29,15 +31,19 @@ public enum OutboxTable {
             id SMALLINT PRIMARY KEY, incarnation BIGINT NOT NULL, last BIGINT NOT NULL
         )
         """,
+        schema(ofOutbox: "holdfast_outbox"),
+        RequestTable.schema,
+    ]
+
+    static func schema(ofOutbox name: String) -> String {
         """
-        CREATE TABLE IF NOT EXISTS holdfast_outbox (
+        CREATE TABLE IF NOT EXISTS \(name) (
             incarnation BIGINT NOT NULL, sequence BIGINT NOT NULL, kind SMALLINT NOT NULL, made_ms BIGINT NOT NULL,
             bytes BIGINT NOT NULL, key_base64 TEXT NOT NULL, value_base64 TEXT NOT NULL,
             PRIMARY KEY (incarnation, sequence)
         )
-        """,
-        RequestTable.schema,
-    ]
+        """
+    }
 
     // MARK: Saving
 
@@ -65,6 +71,7 @@ public enum OutboxTable {
     ) throws -> Bool {
         let clock = try RequestTable.clock(of: request)
         let statements = try insertion(Array(key.utf8), Array(value), .put, clock: clock)
+        _ = try query(counting(0))
         for claim in RequestTable.claims([clock]) where try query(claim).isEmpty { return false }
         try effect()
         for statement in statements { _ = try query(statement) }
@@ -82,6 +89,7 @@ public enum OutboxTable {
     ) async throws -> Bool {
         let clock = try RequestTable.clock(of: request)
         let statements = try insertion(Array(key.utf8), Array(value), .put, clock: clock)
+        _ = try await query(counting(0))
         for claim in RequestTable.claims([clock]) where try await query(claim).isEmpty { return false }
         try await effect()
         for statement in statements { _ = try await query(statement) }
@@ -109,29 +117,29 @@ public enum OutboxTable {
     private static func insertion(_ key: [UInt8], _ value: [UInt8], _ kind: OutstandingWrite.Kind, clock: [UInt8])
         throws(HoldfastError) -> [String]
     {
-        for (what, bytes, max) in [
-            ("key", key, OutstandingWrite.keySizeMax), ("value", value, OutstandingWrite.valueSizeMax),
-        ] where bytes.count > max {
-            throw HoldfastError(
-                code: .tooLarge,
-                message: "The \(what) has \(bytes.count) bytes; the maximum is \(max). Nothing was saved."
-            )
-        }
+        try OutstandingWrite.checkSizes(key: key, value: value)
         let now = System.wallMilliseconds
         // A clock follows the value in its column, so that existing tables need no migration.
         let rest = clock.isEmpty ? "" : " " + base64Text(clock)
         return [
-            // A new counter gets a higher incarnation than any earlier one, so its numbers name new writes.
-            """
-            INSERT INTO holdfast_outbox_counter (id, incarnation, last) VALUES (1, \(now), 1)
-            ON CONFLICT (id) DO UPDATE SET last = holdfast_outbox_counter.last + 1
-            """,
+            counting(1),
             """
             INSERT INTO holdfast_outbox (incarnation, sequence, kind, made_ms, bytes, key_base64, value_base64)
             SELECT incarnation, last, \(kind.rawValue), \(now), \(key.count + value.count), '\(base64Text(key))', \
             '\(base64Text(value))\(rest)' FROM holdfast_outbox_counter WHERE id = 1
             """,
         ]
+    }
+
+    /// The statement that advances the counter, and locks it until the end of the transaction.
+    ///
+    /// `save` takes the lock before the change, so that changes run in the order of their numbers.
+    private static func counting(_ step: Int) -> String {
+        // A new counter gets a higher incarnation than any earlier one, so its numbers name new writes.
+        """
+        INSERT INTO holdfast_outbox_counter (id, incarnation, last) VALUES (1, \(System.wallMilliseconds), \(step))
+        ON CONFLICT (id) DO UPDATE SET last = holdfast_outbox_counter.last + \(step)
+        """
     }
 
     /// Makes the statements that save a write whose key and value are text.
@@ -221,6 +229,18 @@ public enum OutboxTable {
             timestamp: Timestamp(milliseconds: made),
             clock: clock
         )
+    }
+}
+
+extension OutstandingWrite {
+    /// Refuses a key or a value that no queue would accept, before a database is changed.
+    static func checkSizes(key: [UInt8], value: [UInt8]) throws(HoldfastError) {
+        for (what, bytes, max) in [("key", key, keySizeMax), ("value", value, valueSizeMax)] where bytes.count > max {
+            throw HoldfastError(
+                code: .tooLarge,
+                message: "The \(what) has \(bytes.count) bytes; the maximum is \(max). Nothing was saved."
+            )
+        }
     }
 }
 

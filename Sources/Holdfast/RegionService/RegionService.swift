@@ -7,16 +7,19 @@ internal import ReplayStore
 public import ServiceLifecycle
 #endif  // ServiceLifecycleSupport
 
-/// Runs all that Holdfast does in one region of your service.
+/// Runs all that Holdfast does in one region of a service that replicates through an outbox.
 ///
 /// In each region it keeps the lease, and moves the writes of your ``OutboxTable`` to the queues. In the region with the
-/// store it also runs the controller with its socket, sends the queues, and readmits regions that are back. See
-/// <doc:ThreeRegions>.
+/// store it also runs the controller with its socket, sends the queues, and readmits regions that are back. An outbox is
+/// safe only for writes that can be applied in any order: see <doc:Outbox>. For all others, use ``ReplicatedDatabase``.
 public final class RegionService: Sendable {
     /// Runs a statement in your database as a transaction of its own, and returns the first column of its rows as text.
     ///
     /// Several tasks can call it at once, and while your own transactions are open: use a pool of connections, or a queue.
     public typealias Query = @Sendable (_ statement: String) async throws -> [String]
+
+    /// The parts that only the region with the store has.
+    typealias Home = (controller: RegionFailoverController, replay: ReplayService, readmits: Bool)
 
     /// How long the relay and then the replay may go on at the end; Docker kills a process ten seconds after SIGTERM.
     private static let (relayMilliseconds, replayMilliseconds): (Int64, Int64) = (2000, 5000)
@@ -24,9 +27,8 @@ public final class RegionService: Sendable {
     /// The region of this process.
     public let region: RegionID
     private let keeper: LeadKeeper
-    private let relay: OutboxRelay?
-    /// The parts that only the region with the store has.
-    private let home: (controller: RegionFailoverController, replay: ReplayService, readmits: Bool)?
+    private let worker: (any RegionWorker)?
+    private let home: Home?
     private let ending = QueueSignal()
 
     /// Creates the service of the region that has the store: `local` in its configuration.
@@ -36,7 +38,7 @@ public final class RegionService: Sendable {
     ///   - sinks: The target of each region that gets writes. Include this region if other regions write too.
     ///   - outbox: Reaches the database with the outbox; nil in a place without data.
     ///   - readmits: Whether a demoted region becomes a secondary again once it answers and has caught up.
-    public init(
+    public convenience init(
         _ controller: RegionFailoverController,
         sinks: [RegionID: any ReplayTarget],
         outbox: Query?,
@@ -45,16 +47,11 @@ public final class RegionService: Sendable {
         let (region, logger) = (controller.configuration.local, controller.store.options.logger)
         let others = sinks.keys.filter { $0 != region }.sorted()
         let relay = outbox.map { query in
-            OutboxRelay(region, query, logger) { try await controller.append($0, to: others) }
+            OutboxRelay(region, to: others, query, logger) {
+                try await OwnQueues(controller).append(fromOutbox: $0, to: $1)
+            }
         }
-        (self.region, self.relay) = (region, relay)
-        keeper = LeadKeeper(region: region, logger: logger) {
-            try await controller.lease($0)
-        } isDrained: {
-            try await relay?.isEmpty() ?? true
-        }
-        let replay = ReplayService(controller, sinks: sinks, graceMilliseconds: Self.replayMilliseconds)
-        home = (controller, replay, readmits)
+        self.init(controller, sinks: sinks, worker: relay, readmits: readmits)
     }
 
     /// Creates the service of a region whose controller is in another process.
@@ -65,20 +62,49 @@ public final class RegionService: Sendable {
     ///   - controller: The way to the controller, such as an `HTTPLink`.
     ///   - outbox: Reaches the database with the outbox.
     ///   - logger: Gets a line when the controller or the database fails.
-    public init(
+    public convenience init(
         _ region: RegionID,
         regions: [RegionID],
         controller: some ControllerLink,
         outbox: @escaping Query,
         logger: Logger = Logger(label: "holdfast")
     ) {
-        let others = regions.filter { $0 != region }
-        let relay = OutboxRelay(region, outbox, logger) { try await controller.append($0, to: others) }
-        (self.region, self.relay, home) = (region, relay, nil)
-        keeper = LeadKeeper(region: region, logger: logger) {
+        let relay = OutboxRelay(region, to: regions.filter { $0 != region }, outbox, logger) {
+            try await controller.append($0, to: $1)
+        }
+        self.init(region, worker: relay, logger: logger) { try await controller.lease($0) }
+    }
+
+    convenience init(
+        _ controller: RegionFailoverController,
+        sinks: [RegionID: any ReplayTarget],
+        worker: (any RegionWorker)?,
+        readmits: Bool
+    ) {
+        let replay = ReplayService(controller, sinks: sinks, graceMilliseconds: Self.replayMilliseconds)
+        let (region, logger) = (controller.configuration.local, controller.store.options.logger)
+        self.init(region, worker: worker, home: (controller, replay, readmits), logger: logger) {
             try await controller.lease($0)
-        } isDrained: {
-            try await relay.isEmpty()
+        }
+    }
+
+    init(
+        _ region: RegionID,
+        worker: (any RegionWorker)?,
+        home: Home? = nil,
+        logger: Logger,
+        lease: @escaping @Sendable (LeaseRequest) async throws -> Lease
+    ) {
+        (self.region, self.worker, self.home) = (region, worker, home)
+        // The store refuses log entries from a primary that is behind, but nothing would stop a commit with an outbox.
+        keeper = LeadKeeper(
+            region: region,
+            time: SystemTime(),
+            logger: logger,
+            waitsForBacklog: worker is OutboxRelay,
+            ask: lease
+        ) {
+            try await worker?.isDrained() ?? true
         }
     }
 
@@ -90,9 +116,17 @@ public final class RegionService: Sendable {
     /// Why saved writes do not reach the queues now; nil while they do.
     ///
     /// They stay in the outbox, and the relay tries again.
-    public var outboxFailure: (any Error)? { relay?.failure.withLock { $0 } }
+    public var outboxFailure: (any Error)? { worker?.failure.withLock { $0 } }
+
+    /// The writes of other regions that this database lacks although it has later ones; checked once a second.
+    ///
+    /// A gap means that the database was restored, emptied or copied from the writes' origin, or that the writes were
+    /// dropped or became dead letters. Each new gap is logged too.
+    public var appliedGaps: [AppliedGap] { (worker as? OutboxRelay)?.gaps.withLock { $0 } ?? [] }
 
     /// Runs `body` if this region leads, and then sends what it has saved in the outbox.
+    ///
+    /// After a failover, the new primary first applies the writes that were in its queue at its promotion.
     ///
     /// - Parameters:
     ///   - waitMilliseconds: How long to wait out a start or a change of the lead.
@@ -108,7 +142,7 @@ public final class RegionService: Sendable {
         guard !ending.isEnded else {
             throw HoldfastError(code: .notLeader, message: "Region '\(region)' wrote nothing: its service is ending.")
         }
-        defer { relay?.wake() }
+        defer { worker?.stop.wakeUps.wake(region) }
         return try await keeper.write(waitMilliseconds: waitMilliseconds, body)
     }
 
@@ -156,7 +190,7 @@ public final class RegionService: Sendable {
                 ending.end()
             }
         }
-        let (renewing, relaying) = (start(keeper.run), relay.map { start($0.run) })
+        let (renewing, relaying) = (start(keeper.run), worker.map { worker in start { await worker.run() } })
         let ticking = home.map { start($0.controller.run) }
         let sending = home.map { start($0.replay.run) }
         while !ending.isEnded {
@@ -165,7 +199,7 @@ public final class RegionService: Sendable {
         }
         renewing.cancel()
         // Nobody waits for these two tasks, because a database that hangs must not hold up the end.
-        await relay?.finish(within: Self.relayMilliseconds)
+        await worker?.finish(within: Self.relayMilliseconds)
         relaying?.cancel()
         home?.replay.shutDown()
         await sending?.value

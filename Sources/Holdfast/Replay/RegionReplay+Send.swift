@@ -6,25 +6,50 @@ internal import ReplayStore
 internal import Synchronization
 
 extension RegionReplay {
+    /// One send of a batch.
+    struct Attempt {
+        var outcome: ReplaySend.Outcome
+        var started: Int64
+        var milliseconds: Int64
+    }
+
     /// Sends a batch, and acts on the outcome.
     func deliver(_ batch: ReplayBatch, _ look: Look, _ progress: inout Progress) async throws(HoldfastError) {
+        if let wal = look.wal { return try await deliver(batch, of: wal, look, &progress) }
+        let attempt = await attempt(batch, look, &progress) { [send] in try await send.sink(batch) }
+        try await conclude(attempt, batch, look, &progress)
+    }
+
+    /// Runs `body`, which sends the batch.
+    func attempt(
+        _ batch: ReplayBatch,
+        _ look: Look,
+        _ progress: inout Progress,
+        _ body: @escaping @Sendable () async throws -> Void
+    ) async -> Attempt {
         let started = begin(batch, &progress)
         let (timeout, interruption) = (Int64(look.settings.timeoutMilliseconds), interruption(&progress))
         let outcome = await queues.apart(.send(hasFailed: progress.pace.failures > 0)) {
-            await send.run(batch, timeout: timeout, interruption)
+            await send.run(timeout: timeout, interruption, body)
         }
-        let milliseconds = elapsed - started
-        switch outcome {
+        return Attempt(outcome: outcome, started: started, milliseconds: elapsed - started)
+    }
+
+    /// Acknowledges the batch of an attempt, or prepares the next attempt.
+    func conclude(_ attempt: Attempt, _ batch: ReplayBatch, _ look: Look, _ progress: inout Progress)
+        async throws(HoldfastError)
+    {
+        switch attempt.outcome {
         case .givenBack: return
         case .interrupted:
             progress.attempts += 1
             progress.wait.skip()
         case .delivered:
             try await acknowledge(batch, &progress)
-            await delivered(batch, sentAt: started, after: milliseconds, &progress)
+            await delivered(batch, attempt, &progress)
         case .unavailable(let unavailable):
             progress.attempts += 1
-            missed(unavailable, isLate: milliseconds >= timeout, &progress)
+            missed(unavailable, isLate: attempt.milliseconds >= look.settings.timeoutMilliseconds, &progress)
         case .misdirected(let reason):
             status.withLock { $0.lastError = reason }
             metrics.failed()
@@ -81,12 +106,8 @@ extension RegionReplay {
     }
 
     /// Notes that a batch was delivered and acknowledged.
-    private func delivered(
-        _ batch: ReplayBatch,
-        sentAt started: Int64,
-        after milliseconds: Int64,
-        _ progress: inout Progress
-    ) async {
+    func delivered(_ batch: ReplayBatch, _ attempt: Attempt, _ progress: inout Progress) async {
+        let (started, milliseconds) = (attempt.started, attempt.milliseconds)
         probes?.heard()
         await queues.heard(from: region)
         progress.attempts = 0

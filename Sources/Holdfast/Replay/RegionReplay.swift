@@ -12,6 +12,10 @@ final class RegionReplay: Sendable {
     let send: ReplaySend
     /// Asks whether the region is there; nil if the sink is a closure.
     let probes: ReplayProbes?
+    /// Exchanges the messages of a write-ahead log; nil if the sink is a closure.
+    let target: (any ReplayTarget)?
+    /// Limits the log messages about failed checks of the region's database.
+    let unverified = Seldom()
     let metrics: ReplayMetrics
     let status: Lock<ReplayStatus>
     /// Whether a person or a program wants the next send without a wait.
@@ -23,12 +27,14 @@ final class RegionReplay: Sendable {
         _ region: RegionID,
         _ send: ReplaySend,
         _ probes: ReplayProbes?,
+        _ target: (any ReplayTarget)?,
         _ stop: QueueSignal
     ) {
         self.queues = queues
         self.region = region
         self.send = send
         self.probes = probes
+        self.target = target
         self.stop = stop
         self.metrics = ReplayMetrics(region)
         self.status = Lock(ReplayStatus(region: region))
@@ -70,6 +76,8 @@ final class RegionReplay: Sendable {
         /// The end of the previous batch, including the delay by the rate limits; nil if the queue was empty or paused
         /// since.
         var busySince: Int64?
+        /// When the region's database was last compared with the write-ahead log.
+        var probedAt: Int64?
     }
 
     /// A snapshot of the queue and its settings.
@@ -77,6 +85,10 @@ final class RegionReplay: Sendable {
         var version: UInt64
         var row: RegionRow
         var settings: ReplaySettings
+        /// The write-ahead log in the same snapshot; nil if the deployment has none.
+        var wal: WALState?
+        /// Whether the region is the primary; only set if it needs a resync of a write-ahead log.
+        var isPrimary = false
     }
 
     /// The longest time until a waiting replay notices new settings, in milliseconds.
@@ -96,6 +108,11 @@ final class RegionReplay: Sendable {
         await queues.apart(.wait(milliseconds: .max)) { await queues.change(of: region, after: version) }
     }
 
+    /// Returns once the queue has changed since `version`, or after the time.
+    func waitForChange(after version: UInt64, atMost milliseconds: Int64) async {
+        await queues.signal.wait(for: region, after: version, atMost: milliseconds, by: time)
+    }
+
     /// Sends until the service ends; returns the error if the store has caused the end.
     func run(_ claim: QueueClaim?) async -> HoldfastError? {
         defer { withExtendedLifetime(claim) {} }
@@ -113,6 +130,7 @@ final class RegionReplay: Sendable {
                 // At a shutdown, the program may close the store before the service ends.
                 case .closed where isEnding: return nil
                 case .closed, .poisoned, .forkedChild: return error
+                case .invalidConfiguration where error.field == HoldfastError.walField: return error
                 // The queue or its pause has been replaced: the next step reads the new one.
                 case .staleToken: continue
                 case .unknownRegion:
@@ -169,6 +187,11 @@ final class RegionReplay: Sendable {
             progress.busySince = nil
             storeWorks()
         }
+        if let wal = look.wal {
+            // A reset stops all writes, so it does not wait for the end of a pause.
+            guard let head = wal.head else { return try await claimDatabase(for: wal, look) }
+            if look.row.entries == 0, !look.row.isPaused { return try await probe(wal, at: head, look, &progress) }
+        }
         if look.row.isPaused { return try await waitOutPause(look) }
         guard look.row.entries > 0, !queues.board.isInterrupted(region) else {
             return await waitForChange(after: look.version)
@@ -182,7 +205,8 @@ final class RegionReplay: Sendable {
             progress.attemptsAt = look.row.headPosition
             progress.attempts = look.row.attempts
         }
-        var entriesMax = allowance.entries
+        // One entry is enough to find out whether a diverged database has been replaced.
+        var entriesMax = look.wal != nil && look.row.needsResync ? 1 : allowance.entries
         if look.settings.attemptsMax != nil, look.row.headPosition <= progress.suspectThrough {
             // Send half of the suspected entries: a binary search for the refused one.
             entriesMax = min(entriesMax, max(1, Int(progress.suspectThrough - look.row.headPosition + 1) / 2))
@@ -206,7 +230,15 @@ final class RegionReplay: Sendable {
         let region = region
         return try await queues.read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            return Look(version: version, row: row, settings: try view.replaySettings(region))
+            var look = Look(version: version, row: row, settings: try view.replaySettings(region), wal: try view.wal())
+            guard look.wal != nil else { return look }
+            // Every database must apply every entry of a write-ahead log, so none may become a dead letter.
+            (look.settings.attemptsMax, look.settings.exhaustion) = (nil, .halt)
+            if row.needsResync {
+                let statuses = try MachineRows.load([region], rows: try view.machineRows()).regions
+                look.isPrimary = statuses.contains(where: \.role.isActingPrimary)
+            }
+            return look
         }
     }
 

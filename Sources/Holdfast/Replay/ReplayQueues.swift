@@ -130,7 +130,8 @@ package struct OwnQueues: StoreQueues {
         _ command: FailoverCommand,
         adding puts: [Int]
     ) async throws(HoldfastError) -> FailoverOutcome {
-        try await controller.execute(command, adding: puts)
+        // The response of a database can change the primary of a write-ahead log.
+        try await controller.execute(command, adding: puts, by: "the write-ahead log")
     }
 
     package func heard(from region: RegionID) async { await controller.noteDelivery(to: region) }

@@ -1,6 +1,6 @@
 internal import ReplayStore
 
-/// Runs a region's sink for one batch, with a timeout, and cancels the sink when the service ends.
+/// Runs one send to a region with a timeout, and cancels it when the service ends.
 struct ReplaySend: Sendable {
     /// The outcome of a send.
     enum Outcome: Sendable {
@@ -15,6 +15,15 @@ struct ReplaySend: Sendable {
         case interrupted
         /// The service is ending, and the batch stays queued.
         case givenBack
+
+        /// Why the region has not taken the send; nil if it has, or the send was cancelled.
+        var failure: String? {
+            switch self {
+            case .refused(let reason), .misdirected(let reason): reason
+            case .unavailable(let unavailable): unavailable.description
+            case .delivered, .interrupted, .givenBack: nil
+            }
+        }
     }
 
     private enum Event: Sendable {
@@ -30,15 +39,19 @@ struct ReplaySend: Sendable {
     let stop: QueueSignal
     let graceMilliseconds: Int64
 
-    /// Runs the sink, and cancels it after the timeout, after the grace period of a shutdown, or when `interruption`
+    /// Runs `body`, and cancels it after the timeout, after the grace period of a shutdown, or when `interruption`
     /// returns.
     ///
-    /// The sink has ended when this returns.
-    func run(_ batch: ReplayBatch, timeout: Int64, _ interruption: (@Sendable () async -> Void)?) async -> Outcome {
+    /// `body` has ended when this returns.
+    func run(
+        timeout: Int64,
+        _ interruption: (@Sendable () async -> Void)?,
+        _ body: @escaping @Sendable () async throws -> Void
+    ) async -> Outcome {
         await withTaskGroup(of: Event.self) { group in
             group.addTask {
                 do {
-                    try await sink(batch)
+                    try await body()
                     return .ended(nil)
                 } catch {
                     return .ended(error)

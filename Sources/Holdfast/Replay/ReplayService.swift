@@ -139,15 +139,20 @@ public final class ReplayService: Sendable {
             queues,
             sinks: targets.mapValues { target in { batch in try await target.send(batch) } },
             probes: targets.mapValues { target in { try await target.probe() } },
+            targets: targets,
             graceMilliseconds: graceMilliseconds
         )
     }
 
+    /// Creates a service that sends by closures.
+    ///
     /// `probes`: For each region that can be asked whether it is there, a function that returns once it has answered.
+    /// `targets`: The targets behind the closures, which a write-ahead log needs.
     package init(
         _ queues: any ReplayQueues,
         sinks: [RegionID: ReplaySink],
         probes: [RegionID: @Sendable () async throws -> Void] = [:],
+        targets: [RegionID: any ReplayTarget] = [:],
         graceMilliseconds: Int64
     ) {
         self.queues = queues
@@ -155,7 +160,7 @@ public final class ReplayService: Sendable {
         for (region, sink) in sinks {
             let send = ReplaySend(sink: sink, time: queues.source, stop: stop, graceMilliseconds: graceMilliseconds)
             let probes = probes[region].map { ReplayProbes(queues, region, $0) }
-            replays[region] = RegionReplay(queues, region, send, probes, stop)
+            replays[region] = RegionReplay(queues, region, send, probes, targets[region], stop)
         }
         self.replays = replays
     }

@@ -130,6 +130,12 @@ extension ReplicatedController {
     public func plan(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> FailoverPlan {
         let view = try await view(consistency)
         guard let machine = view.machine else { throw .noDeployment }
-        return machine.plan(view.queues, now: replica.clock.now.time, version: replica.stateMachine.version)
+        let hasWAL = try await replica.stateMachine.store.read { $0.superblock.hasWAL }
+        return machine.plan(
+            view.queues,
+            hasWAL: hasWAL,
+            now: replica.clock.now.time,
+            version: replica.stateMachine.version
+        )
     }
 }

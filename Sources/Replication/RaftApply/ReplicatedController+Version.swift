@@ -15,6 +15,7 @@ extension ReplicatedController {
     /// |---|---|
     /// | 2 | A write that differs from the queued write of the same identity is refused with `identityConflict`. An equal one is a duplicate, however old its identity is |
     /// | 3 | A failover prefers regions that are not behind, and can be given the next primary. The tool can drain a queue, and drop what exceeds its limits. Leases, and a switchover under load |
+    /// | 4 | Write-ahead replication. The store detects a restored outbox, and counts the late writes of a former primary |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
     ///   error of the proposal, such as `outcomeUnknown`.
@@ -23,14 +24,18 @@ extension ReplicatedController {
         _ = try await execute(.raiseVersion(FailoverCommand.versionMax))
     }
 
-    /// Refuses a command of version 3 while the log has older rules: a member with an older program would stop at it.
+    /// Refuses a command of `version` while the log has older rules: a member with an older program would stop at it.
     ///
     /// `lack`: What the older rules do not allow, for the message.
-    func requireNewRules(for attempt: String, of region: RegionID?, _ lack: String, otherwise: String = "")
-        async throws(HoldfastError)
-    {
-        if replica.stateMachine.version < FailoverCommand.choosingVersion { try await replica.wait(for: .linearizable) }
-        guard replica.stateMachine.version < FailoverCommand.choosingVersion else { return }
+    func requireNewRules(
+        for attempt: String,
+        of region: RegionID?,
+        _ lack: String,
+        otherwise: String = "",
+        version: UInt32 = FailoverCommand.choosingVersion
+    ) async throws(HoldfastError) {
+        if replica.stateMachine.version < version { try await replica.wait(for: .linearizable) }
+        guard replica.stateMachine.version < version else { return }
         var error = HoldfastError(
             code: .illegalTransition,
             message:

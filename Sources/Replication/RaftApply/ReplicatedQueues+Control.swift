@@ -8,6 +8,7 @@ extension ReplicatedQueues: ControlTarget {
     var isReplica: Bool { true }
     var machine: FailoverMachine? { replica.stateMachine.machine }
     var leases: LeaseBook { replica.leases }
+    var commandVersion: UInt32 { replica.stateMachine.version }
 
     func newest() async throws(HoldfastError) -> FailoverMachine { try await controller.machine(.linearizable) }
 
@@ -59,6 +60,9 @@ extension ReplicatedQueues: ControlTarget {
             try await controller.requireNewRules(for: "drain", of: region, "the tool cannot drain a queue")
         case .dropExcess(let region):
             try await controller.requireNewRules(for: "dropExcess", of: region, "only an append drops entries")
+        case .wal:
+            let lack = "there is no write-ahead replication"
+            try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: FailoverCommand.walVersion)
         default: break
         }
         return try await controller.execute(command)

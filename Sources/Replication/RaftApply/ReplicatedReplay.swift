@@ -1,4 +1,5 @@
 public import Holdfast
+private import Logging
 public import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
@@ -64,7 +65,10 @@ struct ReplicatedQueues: StoreQueues {
         _ command: FailoverCommand,
         adding puts: [Int]
     ) async throws(HoldfastError) -> FailoverOutcome {
-        try await controller.execute(command)
+        let outcome = try await controller.execute(command)
+        // The response of a database can change the primary of a write-ahead log.
+        for event in outcome.events { replica.options.logger.lead(event, by: "the write-ahead log") }
+        return outcome
     }
 
     func heard(from region: RegionID) async {

@@ -5,7 +5,7 @@ package import RegionFailover
 package enum ControllerRows {
     /// The names of the `m` rows.
     package enum Name: String, CaseIterable, Sendable {
-        case epoch, configuration, time, events, limits, leases
+        case epoch, configuration, time, events, limits, leases, wal
     }
 
     /// A number: the epoch, or the number that the next event gets.
@@ -155,7 +155,7 @@ extension ByteReader {
     }
 
     /// Reads a list of regions: their number in two bytes, then each name.
-    mutating func regions() throws(FormatError) -> [RegionID] {
+    package mutating func regions() throws(FormatError) -> [RegionID] {
         var regions: [RegionID] = []
         for _ in 0..<(try number(UInt16.self, "regions")) { regions.append(try region("region")) }
         return regions
@@ -176,7 +176,7 @@ extension [UInt8] {
         }
     }
 
-    mutating func append(regions: [RegionID]) {
+    package mutating func append(regions: [RegionID]) {
         append(bigEndian: UInt16(regions.count))
         for region in regions { append(region: region) }
     }

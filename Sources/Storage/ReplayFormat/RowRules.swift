@@ -82,6 +82,7 @@ package enum RowRules {
                 return
             case .limits:
                 return try compare(fields, try TotalLimits(decoding: fields.span).encoded(), "the row 'mlimits'")
+            case .wal: return try compare(fields, try WALState(decoding: fields.span).encoded(), "the row 'mwal'")
             case .time:
                 guard let (time, tick) = try? ControllerRows.time(decoding: fields.span) else { return }
                 return try compare(fields, ControllerRows.time(time, lastTick: tick), "the row 'mtime'")

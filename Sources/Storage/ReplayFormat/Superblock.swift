@@ -32,13 +32,17 @@ package struct Superblock: Sendable, Hashable {
     package var clock: StoreClock?
     /// What is known of the journal; nil if the store never had one.
     package var journal: JournalNote?
+    /// What is known of the regions' outboxes; nil until a `RegionService` relays a write.
+    package var outbox: OutboxRecord?
 
     package static let currentVersion: UInt32 = 1
     /// The incompatible feature of a store with a journal: its data file alone is incomplete.
     package static let journalFeature: UInt64 = 1
     /// The incompatible feature of a store with leases: a program that ignored them could let two regions write.
     package static let leaseFeature: UInt64 = 2
-    package static let knownIncompatibleFeatures = journalFeature | leaseFeature
+    /// The incompatible feature of write-ahead replication: a program that ignored it could bypass the log.
+    package static let walFeature: UInt64 = 4
+    package static let knownIncompatibleFeatures = journalFeature | leaseFeature | walFeature
     package static let knownReadCompatibleFeatures: UInt64 = 0
 
     package init(store: StoreID, created: Timestamp) {
@@ -52,12 +56,18 @@ package struct Superblock: Sendable, Hashable {
         set { incompatibleFeatures = incompatibleFeatures & ~Self.leaseFeature | (newValue ? Self.leaseFeature : 0) }
     }
 
+    /// Whether the store has ``walFeature``.
+    package var hasWAL: Bool {
+        get { incompatibleFeatures & Self.walFeature != 0 }
+        set { incompatibleFeatures = incompatibleFeatures & ~Self.walFeature | (newValue ? Self.walFeature : 0) }
+    }
+
     /// The names of the rows.
     ///
     /// ``Name/incomplete`` exists only during a load, and ``Name/backup`` only in a backup. Not every store has
-    /// ``Name/clock`` and ``Name/journal``.
+    /// ``Name/clock``, ``Name/journal`` and ``Name/outbox``.
     package enum Name: String, CaseIterable, Sendable {
-        case format, store, mode, queues, incomplete, backup, clock, journal
+        case format, store, mode, queues, incomplete, backup, clock, journal, outbox
     }
 
     /// The fields of each row, without checksums, by name.
@@ -78,6 +88,7 @@ package struct Superblock: Sendable, Hashable {
         if let backedUp { rows.append((.backup, [UInt8](bigEndian: backedUp.milliseconds))) }
         if let clock { rows.append((.clock, clock.encoded())) }
         if let journal { rows.append((.journal, journal.encoded())) }
+        if let outbox { rows.append((.outbox, outbox.encoded())) }
         return rows
     }
 
@@ -113,6 +124,7 @@ package struct Superblock: Sendable, Hashable {
         }
         clock = try fields(.clock).map { (fields) throws(FormatError) in try StoreClock(decoding: fields.span) }
         journal = try fields(.journal).map { (fields) throws(FormatError) in try JournalNote(decoding: fields.span) }
+        outbox = try fields(.outbox).map { (fields) throws(FormatError) in try OutboxRecord(decoding: fields.span) }
         guard (incompatibleFeatures & Self.journalFeature != 0) == (journal?.id != nil) else {
             throw FormatError("the rows 'format' and 'journal' do not agree whether there is a journal")
         }

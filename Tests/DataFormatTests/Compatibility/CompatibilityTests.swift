@@ -63,6 +63,21 @@ private enum Kept {
         await controller.close()
     }
 
+    @Test("an old store continues its write-ahead log, and remembers its outboxes") func wal() async throws {
+        try Fixture(name: "wal").copy(to: path)
+        let controller = try await RegionFailoverController.open(at: path, options: .testing())
+        let (stored, outbox) = try await OwnQueues(controller).read { (view) throws(HoldfastError) in
+            (try view.wal(), view.superblock.outbox)
+        }
+        let wal = try #require(stored)
+        let head = try #require(wal.head)
+        #expect((head.index, wal.deployment, wal.fence, Array(wal.cursors.keys)) == (6, 7, 1, ["sa"]))
+        #expect(outbox?.late["eu"]?.count == 1)
+        let append = WALCommand.Append(region: "us", log: wal.id, base: head, head: head, fence: 1, raisesFence: true)
+        #expect(try await LocalLink(controller).append(append, []) == 2)
+        await controller.close()
+    }
+
     @Test("a controller refuses to open a replica's store, says why, and does not change it")
     func replica() async throws {
         try Fixture(name: "replicated").copy(to: path)
@@ -76,7 +91,10 @@ private enum Kept {
 
     @Test("this program can write to an old store, which passes its check afterwards", arguments: Kept.stores)
     func writes(fixture: Fixture) throws {
-        guard Kept.refused[fixture.name] == nil, Kept.readOnly[fixture.name] == nil else { return }
+        // A store with a write-ahead log takes no plain appends.
+        guard Kept.refused[fixture.name] == nil, Kept.readOnly[fixture.name] == nil, fixture.name != "wal" else {
+            return
+        }
         try fixture.copy(to: path)
         let before = try queues()
         let line = #"{"origin":"af","incarnation":9,"sequence":1,"key":"new","value":"write"}"# + "\n"

@@ -119,7 +119,9 @@ private struct FrameCodecs {
         #expect(uses.seen == ["r", "f"])
         #expect(uses.events.count == 15 && uses.eventFlags == 7, "\(uses.events.sorted())")
         #expect(
-            uses.controller == ["mepoch", "mtime", "mevents", "mconfiguration", "mleases", "mlimits", "p", "r"],
+            uses.controller == [
+                "mepoch", "mtime", "mevents", "mconfiguration", "mleases", "mlimits", "mwal", "p", "r",
+            ],
             "\(uses.controller.sorted())"
         )
         #expect(uses.roles.count == 4 && uses.states.count == 4, "\(uses.roles) \(uses.states)")

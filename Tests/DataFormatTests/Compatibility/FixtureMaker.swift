@@ -71,6 +71,7 @@ struct FixtureMaker {
         try await makeFailover()
         try await makeHistory()
         try await makeLeases()
+        try await makeWAL()
         try await makeUnclean()
         for name in ["journal", "journal-marked"] { try await makeJournal(name) }
         try await makeRefused()
@@ -304,6 +305,34 @@ struct FixtureMaker {
         _ = try await controller.execute(.closing(.handover(to: "eu", withinMilliseconds: 5000, ifEpoch: 1)))
         await controller.close()
         try keep("leases", directory.appending("leases"))
+    }
+
+    /// Relays a late write of an outbox, and then starts a write-ahead log with one entry and one diverged database.
+    private func makeWAL() async throws {
+        let controller = try await create("wal")
+        let queues = OwnQueues(controller)
+        try await queues.append(fromOutbox: [Self.write(2, origin: "eu")], to: ["us"])
+        try await controller.acknowledge("us", through: 1)
+        _ = try await controller.execute(.wal(.start(nonce: 1)))
+        let log = try #require(try await queues.read { (view) throws(HoldfastError) in try view.wal() }).id
+        let cursor = DatabaseCursor(deployment: 7, log: log, position: WALPosition(index: 5, tag: 6))
+        for region in Self.regions {
+            _ = try await controller.execute(
+                .wal(.claimed(region, log: log, region == "sa" ? DatabaseCursor(log: log) : cursor))
+            )
+        }
+        let entry = WALEntry(.put("key", "value"), request: "request", origin: "us", after: cursor)
+        let append = WALCommand.Append(
+            region: "us",
+            log: log,
+            base: entry.parent,
+            head: entry.position,
+            fence: 0,
+            raisesFence: true
+        )
+        _ = try await LocalLink(controller).append(append, [entry])
+        await controller.close()
+        try keep("wal", directory.appending("wal"))
     }
 
     /// Writes a row for every kind of event.

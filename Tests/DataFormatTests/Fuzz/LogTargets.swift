@@ -44,11 +44,11 @@ enum LogTargets {
         }
     )
 
-    private static let command = FuzzTarget(
-        name: "command",
-        allowance: 1 << 20,
-        seeds: { commands().map { [$0.kind] + $0.payload } },
-        decode: { input in
+    private static let command = commandTarget("command") { commands().map { [$0.kind] + $0.payload } }
+
+    /// The decoder of commands, starting from some of them; each seed is a kind followed by a payload.
+    static func commandTarget(_ name: String, seeds: @escaping @Sendable () -> [[UInt8]]) -> FuzzTarget {
+        FuzzTarget(name: name, allowance: 1 << 20, seeds: seeds) { input in
             guard let kind = input.first,
                 let command = try? FailoverCommand.decode(kind: kind, Array(input.dropFirst()))
             else { return false }
@@ -59,7 +59,7 @@ enum LogTargets {
             }
             return true
         }
-    )
+    }
 
     /// The frames of an append, as a replica reads them: a command of 1 MiB may expand to much more.
     private static let append = FuzzTarget(

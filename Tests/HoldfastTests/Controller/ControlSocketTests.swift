@@ -205,7 +205,7 @@ import TextFormats
             .replacePrimary("a", with: "b", force: true, ifEpoch: nil),
             .switchover("a", ifEpoch: 3), .readmit("a", maximumPending: 4, force: true, ifEpoch: 5),
             .pause("a", reason: "\"\n\u{0}é", until: Timestamp(milliseconds: -6)), .resume("a", until: nil),
-            .clearResync("a"),
+            .clearResync("a"), .wal(.skip("a")),
             .acknowledge("a", through: 7, batch: SentBatch(queue: 1, entries: 2, goneBefore: 3), ifEpoch: 8),
             .setLease(5), .setLease(nil), .take("a", through: place), .dropExcess("a"), .setLimits("a", limits),
             .setLimits("a", .unlimited),

@@ -36,8 +36,8 @@ struct RegionDatabaseTests {
                 for database in databases { try database.clear() }
                 let first = try await run(step, killedAt: step, ["a"])
                 guard first.isSignalled else {
-                    // Five statements save a write, three relay it, and six apply it.
-                    #expect(first.status == 0 && step > 14, "step \(step): \(first.talk)")
+                    // Six statements save a write, three relay it, and six apply it.
+                    #expect(first.status == 0 && step > 15, "step \(step): \(first.talk)")
                     return
                 }
                 // The client has got no answer, so it repeats its request.

@@ -10,7 +10,8 @@ extension Examination {
         let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
         for (status, queue) in state.regions {
             let before = results.count
-            lookAtLosses(queue, state)
+            if state.wal == nil { lookAtLosses(queue, state) } else { checkDatabase(queue, state) }
+            checkLateWrites(queue, state)
             lookAtDelivery(queue, state, isStanding: standing.contains(queue.region))
             lookAtLimits(queue)
             if queue.region == longest?.region, queue.storedBytes > 0 { adviseRoom(queue, state) }
@@ -38,6 +39,28 @@ extension Examination {
         }
         guard holder != nil else { return "Run: \(command)" }
         return "Run this, and restart the process that has the store open meanwhile: \(command) --wait 1h"
+    }
+
+    /// With a write-ahead log, the database's own position shows whether it lacks writes, whatever its queue has dropped.
+    private mutating func checkDatabase(_ queue: QueueStatistics, _ state: StoreState) {
+        guard let problem = state.walProblem(of: queue, in: store) else { return }
+        note(
+            state.superblock.backedUp == nil ? .fail : .warn,
+            "region \(queue.region)",
+            problem.finding,
+            problem.action
+        )
+    }
+
+    private mutating func checkLateWrites(_ queue: QueueStatistics, _ state: StoreState) {
+        guard state.wal == nil, let late = state.superblock.outbox?.late[queue.region] else { return }
+        warn(
+            queue,
+            "\(counted(late.count, "write")) from this region's outbox arrived after it had been replaced as the primary, "
+                + "the last at \(timeText(late.last)). Late updates and deletions overwrite newer ones.",
+            "Unless all your writes can be applied in any order, compare the databases, and move to write-ahead "
+                + "replication."
+        )
     }
 
     private mutating func lookAtLosses(_ queue: QueueStatistics, _ state: StoreState) {
@@ -104,15 +127,20 @@ extension Examination {
             let message = "Replay to this region is paused\(until)\(why)."
             return warn(queue, message, advice("region resume", "\(queue.region)", state))
         }
-        guard isStanding else { return }
+        // The queue of a diverged database stands still by design, and that region has been reported already.
+        guard isStanding, state.wal == nil || !queue.needsResync else { return }
         let waiting = counted(queue.entries, "entry waits", "entries wait")
         if queue.attempts > 0 {
             let times = counted(UInt64(queue.attempts), "time")
+            let remedy =
+                state.wal == nil
+                ? "Mend the receiver, or set refused writes aside. "
+                    + advice("region replay", "\(queue.region) --attempts-max 5 --exhausted park", state)
+                : "Fix the cause, such as an older version of your program; the entry is retried until it applies."
             warn(
                 queue,
                 "The region has refused the write at position \(queue.headPosition) \(times), and \(waiting).",
-                "The log of the sending process has the region's answer. Mend the receiver, or set refused writes aside. "
-                    + advice("region replay", "\(queue.region) --attempts-max 5 --exhausted park", state)
+                "The log of the sending process has the region's answer. \(remedy)"
             )
         } else if holder == nil {
             warn(
@@ -135,6 +163,7 @@ extension Examination {
 
     private mutating func lookAtRole(_ status: RegionStatus, _ queue: QueueStatistics, _ state: StoreState) {
         guard status.state != .healthy || status.role == .demotedPrimary else { return }
+        if status.awaitsReadmission, state.wal != nil, queue.needsResync { return }
         let message = "This region is \(status.role.rawValue) and \(status.state.rawValue)"
         guard status.awaitsReadmission else {
             let action = advice("region heartbeat", "\(status.region)", state)

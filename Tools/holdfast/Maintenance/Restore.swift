@@ -10,7 +10,8 @@ struct Restore: ParsableCommand {
             The new store has the state at the time of the backup, including positions and the identities of received \
             writes. Writes that the original store accepted later are missing, and can be appended again. So every \
             region but the acting primary is marked as needing a resynchronisation. Entries that were acknowledged \
-            later are queued again. The backup is not changed. Without --yes, only the plan is printed.
+            later are queued again. A store with a write-ahead log marks no region: it continues from the most \
+            advanced database instead. The backup is not changed. Without --yes, only the plan is printed.
 
             After the backup, the original store can have given the lead to another region. Its epoch is then greater \
             than that of the backup, and the receivers refuse the new store. So give the greatest epoch that any region \

@@ -15,11 +15,11 @@ extension FailoverCommand {
         case configure = 16
         case heartbeat, observe, demoteAndPromote, switchover, readmit, pause, resume, clearResync, append, acknowledge
         case drain, setLimits, setTotalLimits, setReplaySettings, park, retryDead, dropDead, raiseVersion, setAttempts
-        case replacePrimary, take, dropExcess, configureWithLease, setLease, closing
+        case replacePrimary, take, dropExcess, configureWithLease, setLease, closing, wal, appendFromOutbox
     }
 
     /// Whether commands of this kind queue writes.
-    static func isAppend(kind: UInt8) -> Bool { kind == Kind.append.rawValue }
+    static func isAppend(kind: UInt8) -> Bool { kind == Kind.append.rawValue || kind == Kind.appendFromOutbox.rawValue }
 
     /// The number of the command's kind.
     package var kind: UInt8 {
@@ -29,6 +29,8 @@ extension FailoverCommand {
                 configuration.leaseMilliseconds == nil ? .configure : .configureWithLease
             case .setLease: .setLease
             case .closing: .closing
+            case .wal: .wal
+            case .appendFromOutbox: .appendFromOutbox
             case .heartbeat: .heartbeat
             case .observe: .observe
             case .demoteAndPromote: .demoteAndPromote
@@ -69,6 +71,10 @@ extension FailoverCommand {
             if let lease = configuration.leaseMilliseconds { bytes.append(bigEndian: lease) }
         case .setLease(let lease): bytes.append(optional: lease) { $0.append(bigEndian: $1) }
         case .closing(let step): bytes = step.encoded()
+        case .wal(let command): bytes = command.encoded()
+        case .appendFromOutbox(let regions, let frames):
+            bytes.append(regions: regions)
+            bytes.append(frames: frames)
         case .heartbeat(let region), .clearResync(let region), .dropExcess(let region): bytes.append(region: region)
         case .observe(let silences):
             bytes.append(bigEndian: UInt16(silences.count))
@@ -92,12 +98,9 @@ extension FailoverCommand {
             bytes.append(region: region)
             bytes.append(optional: until) { $0.append(bigEndian: $1.milliseconds) }
         case .append(let regions, let frames, let ifEpoch):
-            bytes.reserveCapacity(frames.reduce(64) { $0 + $1.bytes.count + 16 })
-            bytes.append(bigEndian: UInt16(regions.count))
-            for region in regions { bytes.append(region: region) }
+            bytes.append(regions: regions)
             bytes.append(epoch: ifEpoch)
-            bytes.append(varint: UInt64(frames.count))
-            for frame in frames { frame.append(to: &bytes) }
+            bytes.append(frames: frames)
         case .acknowledge(let region, let through, let batch, let ifEpoch):
             bytes.append(region: region)
             bytes.append(bigEndian: through)
@@ -184,7 +187,11 @@ extension FailoverCommand {
             let region = try reader.region("region")
             return .pause(region, reason: try reader.text("reason"), until: try reader.time("until"))
         case .resume: return .resume(try reader.region("region"), until: try reader.time("until"))
-        case .append: return try append(&reader)
+        case .append:
+            let (regions, ifEpoch) = (try reader.regions(), try reader.epoch())
+            return .append(regions, try reader.frames(), ifEpoch: ifEpoch)
+        case .appendFromOutbox: return .appendFromOutbox(try reader.regions(), try reader.frames())
+        case .wal: return .wal(try WALCommand(&reader))
         case .acknowledge: return try acknowledge(&reader)
         case .drain:
             return .drain(try reader.region("region"), max: try reader.number(UInt32.self, "most entries"))
@@ -244,17 +251,6 @@ extension FailoverCommand {
         return try RegionRow(decoding: fields.span).limits
     }
 
-    private static func append(_ reader: inout ByteReader) throws(FormatError) -> Self {
-        var regions: [RegionID] = []
-        for _ in 0..<(try reader.number(UInt16.self, "regions")) { regions.append(try reader.region("region")) }
-        let ifEpoch = try reader.epoch()
-        var frames: [LogFrame] = []
-        for _ in 0..<(try reader.length("frames", limit: StoreLimits.callEntriesMax)) {
-            frames.append(try LogFrame(&reader))
-        }
-        return .append(regions, frames, ifEpoch: ifEpoch)
-    }
-
     private static func acknowledge(_ reader: inout ByteReader) throws(FormatError) -> Self {
         let region = try reader.region("region")
         let through = try reader.number(UInt64.self, "position")
@@ -307,6 +303,12 @@ extension [UInt8] {
 
     mutating func append(epoch: UInt64?) { append(optional: epoch) { $0.append(bigEndian: $1) } }
 
+    mutating func append(frames: [LogFrame]) {
+        reserveCapacity(frames.reduce(count + 8) { $0 + $1.bytes.count + 16 })
+        append(varint: UInt64(frames.count))
+        for frame in frames { frame.append(to: &self) }
+    }
+
     mutating func append(place: FailoverCommand.QueuePlace) {
         append(bigEndian: place.queue)
         append(bigEndian: place.position)
@@ -343,6 +345,12 @@ extension ByteReader {
 
     mutating func epoch() throws(FormatError) -> UInt64? {
         try flag("epoch") ? try number(UInt64.self, "epoch") : nil
+    }
+
+    mutating func frames() throws(FormatError) -> [LogFrame] {
+        var frames: [LogFrame] = []
+        for _ in 0..<(try length("frames", limit: StoreLimits.callEntriesMax)) { frames.append(try LogFrame(&self)) }
+        return frames
     }
 
     mutating func place() throws(FormatError) -> FailoverCommand.QueuePlace {

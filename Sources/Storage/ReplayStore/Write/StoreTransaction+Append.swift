@@ -21,7 +21,8 @@ extension StoreTransaction {
     /// If not, each call is checked when its turn comes.
     func findRoomForAll(_ calls: [AppendCall]) {
         // Ignore an error here: the call that causes it gets it later.
-        core.hasRoomForAll = core.spaceRefusal == nil && !core.isReplicated && (try? fit(calls)) == true
+        core.hasRoomForAll =
+            core.spaceRefusal == nil && !core.isReplicated && !core.superblock.hasWAL && (try? fit(calls)) == true
     }
 
     private func fit(_ calls: [AppendCall]) throws(HoldfastError) -> Bool {
@@ -111,7 +112,10 @@ extension StoreTransaction {
     }
 
     /// Queues a call's writes for each of its regions: for all of them, or for none.
-    package mutating func append(_ call: AppendCall) throws(HoldfastError) -> [AppendReceipt] {
+    ///
+    /// `toWAL`: Whether the writes are entries of the write-ahead log, which is all that a store with one accepts.
+    package mutating func append(_ call: AppendCall, toWAL: Bool = false) throws(HoldfastError) -> [AppendReceipt] {
+        guard toWAL || !core.superblock.hasWAL else { throw .bypassesWAL }
         if let expected = call.ifEpoch, expected != core.epoch {
             var error = HoldfastError(
                 code: .staleEpoch,

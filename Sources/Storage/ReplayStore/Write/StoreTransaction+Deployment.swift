@@ -37,6 +37,8 @@ extension StoreTransaction {
         }
         for region in new.regions where !regions.contains(region) {
             try addRegion(region, limits: limits ?? .unlimited)
+            // The region must not become the primary until its database has answered with a position of the log.
+            if core.superblock.hasWAL { _ = try markResync(try queue(region), now: now) }
         }
         try trimHistory()
     }

@@ -88,11 +88,14 @@ extension StoreTransaction {
 
     /// Drops entries from the head to make room.
     ///
-    /// Their positions go to the table `lost`, and the region needs a resync.
+    /// Their positions go to the table `lost`.
+    ///
+    /// `marksResync`: Whether the region needs a resync afterwards.
     mutating func dropHead(
         of queue: QueueState,
         _ move: HeadMove,
         _ reason: LostRow.Reason,
+        marksResync: Bool = true,
         now: Timestamp
     ) throws(HoldfastError) -> [FailoverEvent] {
         let before = queue.row
@@ -109,7 +112,7 @@ extension StoreTransaction {
         try noteDropped(before.headPosition...(queue.row.headPosition - 1), lost, of: queue)
         queue.tally.dropped += dropped
         FaultPoint.reach(reason == .expired ? .expire : .drop)
-        events += try markResync(queue, now: now)
+        if marksResync { events += try markResync(queue, now: now) }
         return events
     }
 

@@ -44,7 +44,7 @@ extension StoreTransaction {
         }
         var excess = Excess()
         if let limit = limits.entriesMax, entries + added > limit {
-            guard limits.overflow == .dropOldest, added <= limit else {
+            guard dropsOldest(queue), added <= limit else {
                 throw .full(
                     region,
                     limit: "entries",
@@ -59,7 +59,7 @@ extension StoreTransaction {
             excess.keep(entries: limit - added)
         }
         if let limit = limits.bytesMax, stored &+ bytes > limit {
-            guard limits.overflow == .dropOldest, bytes <= limit else {
+            guard dropsOldest(queue), bytes <= limit else {
                 throw .full(
                     region,
                     limit: "bytes",
@@ -72,7 +72,7 @@ extension StoreTransaction {
             excess.keep(stored: limit - bytes)
         }
         if let cutoff = Self.cutoff(queue.row, core.superblock.clock, now: now) {
-            guard limits.overflow == .dropOldest else {
+            guard dropsOldest(queue) else {
                 throw .full(
                     region,
                     limit: "age",
@@ -199,7 +199,7 @@ extension StoreTransaction {
             let allowed = shares.allowed(region, uses)
             uses[region] = min(wanted, allowed)
             guard wanted > allowed else { continue }
-            guard core.queues[region]?.row.limits.overflow == .dropOldest, need <= allowed else {
+            guard core.queues[region].map({ dropsOldest($0) }) == true, need <= allowed else {
                 // How much the region could have if all queues were empty, without the shares of the others.
                 let most = shares.allowed(region, [:])
                 let otherwise = "replay and acknowledge, or raise the total."

@@ -251,9 +251,10 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// What the failover machine needs to know of each queue, at `now`.
     package mutating func summaries(now: Timestamp) throws(HoldfastError) -> [RegionID: QueueSummary] {
         try storeAllSingles()
+        let hasWAL = core.superblock.hasWAL
         return core.queues.mapValues { queue in
             let row = queue.row
-            return QueueSummary(
+            let summary = QueueSummary(
                 entries: row.entries,
                 bytes: row.rawBytes,
                 oldestMilliseconds: row.entries > 0 ? max(0, now.milliseconds(since: row.oldestEnqueuedAt)) : 0,
@@ -261,6 +262,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
                 needsResync: row.needsResync,
                 isPaused: row.isPaused
             )
+            return summary.inDeployment(withWAL: hasWAL)
         }
     }
 

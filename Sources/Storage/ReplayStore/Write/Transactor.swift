@@ -105,7 +105,9 @@ final class Transactor: @unchecked Sendable {
         }
         for control in adding {
             switch core.space.makeRoom(for: [], [control], pending: core.tail.size) {
-            case .none(let error): control.end(error)
+            case .none(let error):
+                collector.spaceRefusal.withLock { $0 = error }
+                control.end(error)
             case .reserved, .tight: run(CallCollector.Work(controls: [control]))
             }
         }

@@ -32,7 +32,7 @@ package enum StoreBackup {
     /// On return, the new store has passed a full check and is on the disk. The backup is not changed.
     ///
     /// Nobody knows what was appended after the backup. So every region but the acting primary is marked as needing a
-    /// resynchronisation.
+    /// resynchronisation, unless the store has a write-ahead log.
     ///
     /// `epochSeen`: The greatest epoch that any region or receiver has seen; the new store's epoch is then greater. If
     /// it is nil, the epoch stays that of the backup.
@@ -69,7 +69,8 @@ extension StoreView {
             throw HoldfastError(error)
         }
         var rows: [(table: Table, key: [UInt8], fields: [UInt8])] = []
-        for (region, var row) in regions where region != machine.actingPrimary {
+        // A write-ahead log finds out from the databases which of them lack writes.
+        for (region, var row) in regions where region != machine.actingPrimary && !superblock.hasWAL {
             row.needsResync = true
             rows.append((.regions, Key.region(region), row.encoded()))
         }

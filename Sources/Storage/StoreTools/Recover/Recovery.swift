@@ -169,8 +169,10 @@ struct Recovery {
         var superblock = Superblock(store: store, created: now)
         let found = rows.superblock
         if let old = try? Superblock(decoding: { (name) throws(FormatError) in found[name] }) {
-            (superblock.created, superblock.mode) = (old.created, old.mode)
+            (superblock.created, superblock.mode, superblock.outbox) = (old.created, old.mode, old.outbox)
+            superblock.hasWAL = old.hasWAL
         }
+        if rows.controller[WALState.key] != nil { superblock.hasWAL = true }
         superblock.nextQueue = next
         superblock.hasLeases = snapshot.leases.needsClosing
         for (name, fields) in superblock.encoded() {

@@ -50,6 +50,8 @@ extension HoldfastError {
         case .damaged: "holdfast check \(store) --level full"
         // No command on the store shows this limit.
         case .full where field == "fileSize" || !FileSystem.exists(path + "/data.mdb"): nil
+        case .needsResync where (try? StoreReader.open(path).superblock().hasWAL) == true:
+            "holdfast replication status \(store)"
         case .needsResync: region.map { "holdfast region clear-resync \(store) \($0)" }
         case .full, .replayPending, .positionOutOfRange: "holdfast queues \(store)"
         // This command waits until the process that has the store open has stopped.

@@ -5,11 +5,14 @@ struct StoreState: Sendable {
     let superblock: Superblock
     let machine: FailoverMachine.Snapshot
     let queues: [QueueStatistics]
+    /// The write-ahead log; nil if the deployment has none.
+    let wal: WALState?
 
     init(_ view: borrowing StoreView) throws(HoldfastError) {
         superblock = view.superblock
         machine = try view.machine()
         queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
+        wal = try view.wal()
     }
 
     /// The store's time as a reader computes it.
@@ -22,7 +25,9 @@ struct StoreState: Sendable {
     }
 
     /// What a failover would do now.
-    func plan() throws(FailoverError) -> FailoverPlan { try FailoverMachine(restoring: machine).plan(queues, now: now) }
+    func plan() throws(FailoverError) -> FailoverPlan {
+        try FailoverMachine(restoring: machine).plan(queues, hasWAL: wal != nil, now: now)
+    }
 
     var regions: [(status: RegionStatus, queue: QueueStatistics)] {
         machine.regions.compactMap { status in

@@ -1,0 +1,44 @@
+private import Logging
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+// Appends that check and update more of the store than its queues, and are therefore commands on a standalone store too.
+
+extension ControlTarget {
+    /// Executes the command that `command` makes of the compressed writes.
+    func perform(
+        appending writes: [OutstandingWrite],
+        to regions: [RegionID],
+        _ command: ([LogFrame]) -> FailoverCommand
+    ) async throws(HoldfastError) -> FailoverOutcome {
+        try AppendCall.check(writes, to: regions)
+        await waitOutHandover(to: regions)
+        let frames =
+            writes.isEmpty ? [] : LogFrame.build(writes, enqueuedAt: now, level: store.options.compressionLevel)
+        return try await perform(command(frames), adding: regions.flatMap { _ in frames.map(\.bytes.count) })
+    }
+
+    /// Queues the writes of a region's outbox, and logs them if another region has become the primary meanwhile.
+    func append(fromOutbox writes: [OutstandingWrite], to regions: [RegionID]) async throws(HoldfastError) {
+        try AppendCall.checkRegions(regions)
+        let receipts: [AppendReceipt]
+        if commandVersion >= FailoverCommand.walVersion {
+            let outcome = try await perform(appending: writes, to: regions) { .appendFromOutbox(regions, $0) }
+            guard case .appended(let appended) = outcome else { throw FailoverOutcome.wrong }
+            receipts = appended
+        } else {
+            receipts = try await append(writes, new: [], to: regions, nil, 0)
+        }
+        guard let primary = machine?.actingPrimary, let late = receipts.lateWrites(writes, primary: primary) else {
+            return
+        }
+        logger.warning(
+            "Writes of a former primary have arrived after the failover; they can overwrite newer ones",
+            metadata: [
+                "holdfast.origin": "\(late.origin)", "holdfast.entries": "\(late.count)",
+                "holdfast.primary": "\(primary)",
+            ]
+        )
+    }
+}

@@ -1,0 +1,33 @@
+public import RegionFailover
+internal import ReplayStore
+
+/// Writes of an outbox that a database has not applied, although it has applied later ones.
+public struct AppliedGap: Sendable, Hashable {
+    /// The region that made the writes.
+    public let origin: RegionID
+    /// The incarnation of its outbox.
+    public let incarnation: UInt64
+    /// The missing sequences.
+    public let sequences: ClosedRange<UInt64>
+}
+
+extension AppliedTable {
+    /// The gaps in the applied writes of some origins, whose sequences must count from 1 as those of an outbox do.
+    static func gaps(of origins: [RegionID], query: RegionService.Query) async throws -> [AppliedGap] {
+        let rows = try await query(select(origins)).compactMap { try parse($0).row }.sorted { $0.key < $1.key }
+        let floors = rows.filter { $0.key.kind == .floor }
+        var gaps: [AppliedGap] = []
+        var previous: AppliedRow?
+        for row in rows where row.key.kind == .range {
+            defer { previous = row }
+            let (origin, incarnation) = (row.key.origin, row.key.incarnation)
+            // Nothing is known about the sequences below a floor.
+            let known =
+                (floors + [previous].compactMap(\.self))
+                .filter { $0.key.origin == origin && $0.key.incarnation == incarnation }.map(\.last).max() ?? 0
+            guard row.key.first > 1, known < row.key.first - 1 else { continue }
+            gaps.append(AppliedGap(origin: origin, incarnation: incarnation, sequences: known + 1...row.key.first - 1))
+        }
+        return gaps
+    }
+}

@@ -1,0 +1,79 @@
+private import Bytes
+private import Platform
+internal import RegionFailover
+internal import ReplayStore
+
+/// Repairs the outbox of a database that was restored, or copied from another region.
+///
+/// Each statement is a transaction of its own. They are ordered so that a repair can be interrupted and repeated, also by
+/// several processes at once.
+enum OutboxRepair {
+    /// Moves the writes of an incarnation from a sequence on, and all future ones, to new incarnations.
+    static func renumber(_ incarnation: UInt64, from sequence: UInt64, query: RegionService.Query) async throws {
+        // This waits for the transactions that are saving a write, and leaves the incarnation below the new one unused.
+        let next = max(UInt64(max(0, System.wallMilliseconds)), incarnation + 2)
+        _ = try await query(
+            """
+            UPDATE holdfast_outbox_counter SET incarnation = \(next), last = 0
+            WHERE id = 1 AND incarnation = \(incarnation)
+            """
+        )
+        // The moved writes must still come before all that were saved since.
+        _ = try await query(
+            """
+            UPDATE holdfast_outbox SET sequence = sequence - \(sequence - min(1, sequence)), incarnation = (
+                SELECT coalesce(min(incarnation), \(next)) - 1 FROM (
+                    SELECT incarnation FROM holdfast_outbox WHERE incarnation > \(incarnation)
+                    UNION ALL SELECT incarnation FROM holdfast_outbox_counter WHERE id = 1
+                ) AS later
+            ) WHERE incarnation = \(incarnation) AND sequence >= \(sequence)
+            """
+        )
+    }
+
+    /// Makes the outbox this region's own, and sets aside the writes that another region has saved in it.
+    ///
+    /// The second row of the counter's table holds a hash of the owner's name, so existing tables need no migration.
+    ///
+    /// `ownedAt`: Writes that were made from this wall time on are this region's in any case.
+    /// - Returns: The number of writes that were moved to the table `holdfast_outbox_copied`.
+    static func adopt(for region: RegionID, ownedAt: Int64, query: RegionService.Query) async throws -> Int {
+        let owner = String(XXH3.hash64(Array(region.rawValue.utf8).span) >> 1)
+        let found = try await query("SELECT CAST(incarnation AS TEXT) FROM holdfast_outbox_counter WHERE id = 2")
+        guard found != [owner] else { return 0 }
+        let copied = found.isEmpty ? 0 : try await setAside(madeBefore: ownedAt, query: query)
+        _ = try await query(
+            """
+            INSERT INTO holdfast_outbox_counter (id, incarnation, last) VALUES (2, \(owner), 0)
+            ON CONFLICT (id) DO UPDATE SET incarnation = excluded.incarnation
+            """
+        )
+        return copied
+    }
+
+    private static func setAside(madeBefore time: Int64, query: RegionService.Query) async throws -> Int {
+        let copied = try await query("SELECT 'x' FROM holdfast_outbox WHERE made_ms < \(time)").count
+        if copied > 0 {
+            // Their origin relays them itself. They are kept in case that region is gone, or was merely renamed.
+            for statement in [
+                OutboxTable.schema(ofOutbox: "holdfast_outbox_copied"),
+                """
+                INSERT INTO holdfast_outbox_copied SELECT * FROM holdfast_outbox WHERE made_ms < \(time)
+                ON CONFLICT (incarnation, sequence) DO NOTHING
+                """,
+                "DELETE FROM holdfast_outbox WHERE made_ms < \(time)",
+            ] { _ = try await query(statement) }
+        }
+        // The counter continues the other region's numbers, in which receivers would see a gap.
+        let counter = try await query(
+            """
+            SELECT CAST(counter.incarnation AS TEXT) || ' ' || coalesce(
+                (SELECT min(sequence) FROM holdfast_outbox WHERE incarnation = counter.incarnation), counter.last + 1
+            ) FROM holdfast_outbox_counter AS counter WHERE id = 1
+            """
+        )
+        let numbers = counter.joined().split(separator: " ").compactMap { Int64($0) }.compactMap { UInt64(exactly: $0) }
+        if numbers.count == 2 { try await renumber(numbers[0], from: numbers[1], query: query) }
+        return copied
+    }
+}

@@ -1,0 +1,120 @@
+private import Logging
+internal import Platform
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+// How the replay talks to a region's database if the deployment has a write-ahead log.
+
+extension RegionReplay {
+    /// The interval between two probes of a database, which bounds how long a restored one goes unnoticed.
+    private static let probeMilliseconds: Int64 = 1000
+    /// The interval between two claims, while all writes wait for the reset.
+    private static let claimMilliseconds: Int64 = 200
+    private static let responseMilliseconds: Int64 = 5000
+
+    /// Sends a batch of log entries, and acts on the database's response.
+    func deliver(_ batch: ReplayBatch, of wal: WALState, _ look: Look, _ progress: inout Progress)
+        async throws(HoldfastError)
+    {
+        let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
+        let delivery = WALDelivery(to: region, log: wal.id, .entries(try batch.entries.map(\.write).map(WALEntry.init)))
+        let attempt = await attempt(batch, look, &progress) {
+            let received = try await delivery.send(to: target, for: batch)
+            response.withLock { $0 = received }
+        }
+        guard case .delivered = attempt.outcome, let response = response.withLock({ $0 }) else {
+            return try await conclude(attempt, batch, look, &progress)
+        }
+        let through = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.through)
+        try await report(response, through: through, wal, look, &progress)
+        guard response.fits else { return progress.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
+        await delivered(batch, attempt, &progress)
+    }
+
+    /// Compares the database of a region whose queue is empty with the head of the log, once per interval (R6).
+    func probe(_ wal: WALState, at head: WALPosition, _ look: Look, _ progress: inout Progress)
+        async throws(HoldfastError)
+    {
+        let left = progress.probedAt.map { $0 + Self.probeMilliseconds - elapsed } ?? 0
+        guard left <= 0 else { return await waitForChange(after: look.version, atMost: left) }
+        let response = try await exchange(WALDelivery(to: region, log: wal.id, .probe(head)))
+        progress.probedAt = elapsed
+        guard let response else { return }
+        try await report(response, through: nil, wal, look, &progress)
+    }
+
+    /// Takes one step of a reset: reads the database's cursor, claims the database, and reports the result (R9).
+    func claimDatabase(for wal: WALState, _ look: Look) async throws(HoldfastError) {
+        guard !wal.isStale else {
+            log(.notice, "The store was restored, so its write-ahead log is reset", [:])
+            try await queues.execute(.wal(.reset(ifLog: wal.id, nonce: .random(in: 0 ... .max))))
+            return
+        }
+        var cursor = try await exchange(WALDelivery(to: region, log: wal.id, .read))?.cursor
+        if let read = cursor, read.log != wal.id, wal.deployment != 0, !wal.isForeign(read) {
+            let claim = WALDelivery.Content.claim(replacing: read.log, deployment: wal.deployment)
+            cursor = try await exchange(WALDelivery(to: region, log: wal.id, claim))?.cursor
+        }
+        // Report an unchanged cursor only if the reset may have stopped waiting because a region was removed.
+        let regions = queues.regions
+        let isComplete =
+            wal.deployment == 0 && regions.allSatisfy { wal.cursors[$0] != nil || wal.skipped.contains($0) }
+        if let cursor, cursor != wal.cursors[region] || isComplete || wal.awaited(among: regions).isEmpty {
+            try await queues.execute(.wal(.claimed(region, log: wal.id, cursor)))
+        }
+        await waitForChange(after: look.version, atMost: Self.claimMilliseconds)
+    }
+
+    private func walTarget() throws(HoldfastError) -> any ReplayTarget {
+        guard let target else { throw .needsTarget(region) }
+        return target
+    }
+
+    /// Sends a message without entries; returns nil if the database has not responded.
+    private func exchange(_ delivery: WALDelivery) async throws(HoldfastError) -> WALResponse? {
+        let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
+        let outcome = await send.run(timeout: Self.responseMilliseconds, probes?.nextReturn()) {
+            let received = try await delivery.send(to: target, for: nil)
+            response.withLock { $0 = received }
+        }
+        guard let reason = outcome.failure else {
+            _ = unverified.end()
+            status.withLock { $0.lastError = nil }
+            return response.withLock { $0 }
+        }
+        status.withLock { $0.lastError = reason }
+        if unverified.turn() != nil {
+            log(.warning, "The region's database cannot be verified; retrying", ["holdfast.error": "\(reason)"])
+        }
+        return nil
+    }
+
+    /// Passes a response to the store, unless it would change nothing: on replicas, each command is a Raft entry.
+    private func report(
+        _ response: WALResponse,
+        through: FailoverCommand.QueuePlace?,
+        _ wal: WALState,
+        _ look: Look,
+        _ progress: inout Progress
+    ) async throws(HoldfastError) {
+        progress.probedAt = elapsed
+        let isMarked = look.row.needsResync
+        let isNews =
+            response.fits
+            ? through != nil || isMarked
+            : !isMarked || response.cursor != wal.cursors[region] || look.isPrimary
+        // The head may just have moved on since this task read it, so only the store can decide whether it went back.
+        let isAhead = response.cursor.log == wal.id && response.cursor.position.index > wal.head?.index ?? 0
+        if !response.fits {
+            var seen = wal
+            seen.cursors[region] = response.cursor
+            let reason = "The region needs a resync. Its database \(seen.diagnosis(of: region))."
+            status.withLock { $0.lastError = reason }
+            if !isMarked { log(.error, "The region's database differs from the log", ["holdfast.error": "\(reason)"]) }
+        }
+        guard isNews || isAhead else { return }
+        let report = WALCommand.Report(log: wal.id, cursor: response.cursor, fits: response.fits, through: through)
+        try await queues.execute(.wal(.report(region, report)))
+    }
+}

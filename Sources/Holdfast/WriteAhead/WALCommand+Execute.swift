@@ -1,0 +1,164 @@
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+// The store's side of write-ahead replication. Like every command, these must have the same effect on all replicas.
+
+extension WALCommand {
+    /// Executes the command; the outcome of an append is the current fence.
+    func execute(in transaction: inout StoreTransaction, now: Timestamp) throws(HoldfastError) -> FailoverOutcome {
+        guard var wal = try transaction.wal() else {
+            guard case .start(let nonce) = self else { throw .noWAL }
+            try transaction.checkQueuesAreEmpty(now: now)
+            return .events(try transaction.reset(WALState(store: transaction.storeID), nonce: nonce, now: now))
+        }
+        switch self {
+        case .start: return .events([])
+        case .reset(let expected, let nonce):
+            return .events(expected ?? wal.id == wal.id ? try transaction.reset(wal, nonce: nonce, now: now) : [])
+        case .append(let append, let frames):
+            return .count(try transaction.append(append, frames, to: wal, now: now), isLast: true)
+        case .skip(let region):
+            try transaction.checkSkip(region, wal)
+            wal.skipped.insert(region)
+            return .events(try transaction.continueReset(wal, now: now))
+        case .claimed(let region, let log, let cursor):
+            _ = try transaction.queue(region)
+            guard log == wal.id, wal.head == nil, !wal.isStale else { return .events([]) }
+            wal.cursors[region] = cursor
+            return .events(try transaction.continueReset(wal, now: now))
+        case .report(let region, let report):
+            return .events(try transaction.record(report, of: region, in: wal, now: now))
+        }
+    }
+}
+
+extension StoreTransaction {
+    // MARK: Appends
+
+    /// Accepts entries only from the primary, for this log, at its head (R3), and with the current fence (R10).
+    fileprivate mutating func append(
+        _ append: WALCommand.Append,
+        _ frames: [LogFrame],
+        to wal: WALState,
+        now: Timestamp
+    ) throws(HoldfastError) -> UInt64 {
+        guard let head = wal.head else { throw .resetting(awaiting: wal.awaited(among: regions)) }
+        let lead = currentLead
+        guard append.region == lead.region else { throw .notPrimary(append.region, lead) }
+        guard append.log == wal.id else { throw .otherLog(append.region) }
+        guard append.base == head else { throw .notAtHead(append, head) }
+        guard append.fence == wal.fence else { throw .staleFence(current: wal.fence) }
+        // The sender gets the entries too: it needs them if its transaction does not commit.
+        if !frames.isEmpty {
+            _ = try self.append(try appendCall(frames, to: regions, ifEpoch: nil, now: now), toWAL: true)
+        }
+        var next = wal
+        next.head = append.head
+        if append.raisesFence { next.fence &+= 1 }
+        if next != wal { try store(next) }
+        return next.fence
+    }
+
+    // MARK: Responses
+
+    /// Acknowledges a batch, and sets or clears the region's resync mark (R6).
+    fileprivate mutating func record(
+        _ report: WALCommand.Report,
+        of region: RegionID,
+        in wal: WALState,
+        now: Timestamp
+    ) throws(HoldfastError) -> [FailoverEvent] {
+        _ = try queue(region)
+        // A response to a send from before a reset says nothing about the current log.
+        guard report.log == wal.id, let head = wal.head else { return [] }
+        // A database commits only accepted entries, so one that is ahead proves that the store's files went back (R9).
+        if report.cursor.log == wal.id, report.cursor.position.index > head.index {
+            return try reset(wal, nonce: report.cursor.position.tag, now: now)
+        }
+        var events: [FailoverEvent] = []
+        if report.fits, let place = report.through {
+            try checkQueue(place.queue, of: region)
+            events = try acknowledge(region, through: place.position, now: now).events
+        }
+        events += try setNeedsResync(!report.fits, of: region, now: now)
+        var next = wal
+        next.cursors[region] = report.fits ? nil : report.cursor
+        if next != wal { try store(next) }
+        guard !report.fits, region == currentLead.region else { return events }
+        // R7. If no region can take over yet, the next refusal tries again.
+        let failover = try decide(now: now) { (machine, pending) throws(FailoverError) in
+            .events(try machine.replaceDivergedPrimary(pending: pending, now: now))
+        }
+        return events + failover.events
+    }
+
+    // MARK: Resets
+
+    /// The first reset would drop the writes that an outbox has queued, so they must have been delivered.
+    fileprivate mutating func checkQueuesAreEmpty(now: Timestamp) throws(HoldfastError) {
+        let queues = try summaries(now: now).sorted { $0.key < $1.key }
+        guard let (region, queue) = queues.first(where: { $0.value.entries > 0 || $0.value.dead > 0 }) else { return }
+        throw .undelivered(queue, of: region)
+    }
+
+    /// Gives the log a new ID, and forgets its head, the queues and the marks (R9).
+    fileprivate mutating func reset(_ old: WALState, nonce: UInt64, now: Timestamp) throws(HoldfastError)
+        -> [FailoverEvent]
+    {
+        var wal = WALState(store: storeID)
+        // The ID is the incarnation of the entries, so it must grow. The time and the nonce keep it distinct from the IDs
+        // of other stores, including copies of this one. It fits a signed column of a database until the year 2109.
+        let time = UInt64(max(0, now.milliseconds)) << Self.nonceBits
+        wal.id = max(old.id, time) &+ 1 &+ nonce % (1 << Self.nonceBits)
+        wal.deployment = old.deployment
+        try store(wal)
+        var events: [FailoverEvent] = []
+        for region in regions {
+            events += try discardQueue(of: region, now: now)
+            events += try setNeedsResync(false, of: region, now: now)
+        }
+        return events
+    }
+
+    private static var nonceBits: UInt64 { 21 }
+
+    fileprivate func checkSkip(_ region: RegionID, _ wal: WALState) throws(HoldfastError) {
+        _ = try queue(region)
+        guard wal.head == nil, !wal.isStale else { throw .cannotSkip(region, "no reset is running") }
+        guard regions.contains(where: { $0 != region && !wal.skipped.contains($0) }) else {
+            throw .cannotSkip(region, "the log needs at least one database to continue from")
+        }
+    }
+
+    /// Stores the progress of a reset, and finishes it once every region that is not skipped has been claimed (R9).
+    fileprivate mutating func continueReset(_ wal: WALState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
+        var wal = wal
+        let needed = regions.filter { !wal.skipped.contains($0) }
+        if wal.deployment == 0, needed.allSatisfy({ wal.cursors[$0] != nil }) {
+            // If the databases disagree, one of them is foreign, and only an operator can know which.
+            let deployments = Set(needed.compactMap { wal.cursors[$0]?.deployment }).subtracting([0])
+            if deployments.count <= 1 { wal.deployment = deployments.first ?? wal.id }
+        }
+        let claimed = wal.cursors.filter { $0.value.log == wal.id && regions.contains($0.key) }.mapValues(\.position)
+        guard wal.awaited(among: regions).isEmpty,
+            let head = claimed.values.max(by: { ($0.index, $0.tag) < ($1.index, $1.tag) })
+        else {
+            try store(wal)
+            return []
+        }
+        let advanced = regions.filter { claimed[$0] == head }
+        (wal.head, wal.skipped) = (head, [])
+        wal.cursors = wal.cursors.filter { !advanced.contains($0.key) }
+        try store(wal)
+        var events: [FailoverEvent] = []
+        for region in regions {
+            events += try setNeedsResync(!advanced.contains(region), of: region, now: now)
+            change(try queue(region))
+        }
+        let promotion = try decide(now: now) { (machine, _) throws(FailoverError) in
+            .events(try machine.promote(oneOf: advanced, now: now))
+        }
+        return events + promotion.events
+    }
+}

@@ -1,0 +1,48 @@
+private import Bytes
+private import Platform
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+/// An entry of the write-ahead log (R1), which the queues store as an ordinary write.
+///
+/// The write's incarnation is the ID of the log, and its sequence is the index. Its clock holds ``clockPrefix``, the
+/// entry's tag, the tag of its predecessor, and the ID of the request.
+struct WALEntry: Sendable {
+    static let clockPrefix = Array("holdfast-wal:".utf8)
+    /// Where the ID of the request begins in the clock.
+    static let requestOffset = clockPrefix.count + 16
+
+    let write: OutstandingWrite
+    let position: WALPosition
+    /// The position that a database must have before it applies the entry.
+    let parent: WALPosition
+
+    /// Creates the entry that follows a database's cursor.
+    init(_ new: NewWrite, request: String, origin: RegionID, after cursor: DatabaseCursor) {
+        parent = cursor.position
+        // Databases have only signed integers.
+        position = WALPosition(index: parent.index + 1, tag: UInt64.random(in: 1...UInt64(Int64.max)))
+        write = OutstandingWrite(
+            origin: origin,
+            incarnation: cursor.log,
+            sequence: position.index,
+            key: new.key,
+            value: new.value,
+            kind: new.kind,
+            timestamp: Timestamp(milliseconds: System.wallMilliseconds),
+            clock: Self.clockPrefix + [UInt8](bigEndian: position.tag) + [UInt8](bigEndian: parent.tag) + request.utf8
+        )
+    }
+
+    /// Reads the entry in a write.
+    init(_ write: OutstandingWrite) throws(HoldfastError) {
+        let clock = write.clock
+        guard write.sequence > 0, clock.count > Self.requestOffset, clock.starts(with: Self.clockPrefix) else {
+            throw .malformed("sequence \(write.sequence) of '\(write.origin)' is not an entry of a write-ahead log")
+        }
+        self.write = write
+        position = WALPosition(index: write.sequence, tag: clock.span.bigEndian(at: Self.clockPrefix.count))
+        parent = WALPosition(index: write.sequence - 1, tag: clock.span.bigEndian(at: Self.clockPrefix.count + 8))
+    }
+}

@@ -1,0 +1,186 @@
+internal import RegionFailover
+internal import ReplayFormat
+package import ReplayStore
+
+/// The error for a write that leaves a deferred foreign key of a SQLite database violated.
+///
+/// ``ReplicatedDatabase`` refuses the request with it, as it does with an error of your own function. On PostgreSQL you
+/// get your driver's error instead.
+public struct DeferredConstraintViolation: Error, Sendable, Hashable, CustomStringConvertible {
+    /// The table with the row that references a missing one.
+    public let table: String
+
+    /// A message for people.
+    public var description: String { "FOREIGN KEY constraint failed in the table \(table)" }
+}
+
+extension HoldfastError {
+    // MARK: Refusals of the store
+
+    package static var noWAL: Self {
+        Self(
+            code: .notConfigured,
+            message: "The deployment does not use write-ahead replication. Nothing was changed. It begins to when a "
+                + "ReplicatedDatabase first reaches this store."
+        )
+    }
+
+    static func undelivered(_ queue: QueueSummary, of region: RegionID) -> Self {
+        var error = Self(
+            code: .replayPending,
+            message: "Write-ahead replication cannot start, because region '\(region)' has \(queue.entries) queued "
+                + "writes and \(queue.dead) dead letters from before. Nothing was changed. Deliver or drop them first.",
+            region: region
+        )
+        error.count = queue.entries
+        return error
+    }
+
+    static func resetting(awaiting regions: [RegionID]) -> Self {
+        let names = regions.map(\.rawValue).joined(separator: ", ")
+        return Self(
+            code: .illegalTransition,
+            message:
+                "The write-ahead log is being reset, and waits for the databases of: \(names). Nothing was queued. "
+                + "Start those regions, or see 'holdfast replication status STORE'."
+        )
+    }
+
+    static func cannotSkip(_ region: RegionID, _ reason: String) -> Self {
+        Self(
+            code: .illegalTransition,
+            message: "Region '\(region)' cannot be skipped: \(reason). Nothing was changed.",
+            region: region
+        )
+    }
+
+    static func notPrimary(_ sender: RegionID, _ lead: Lead) -> Self {
+        var error = Self(
+            code: .staleEpoch,
+            message:
+                "Region '\(sender)' cannot write: '\(lead.region)' is the primary, in epoch \(lead.epoch). Send the "
+                + "request there.",
+            region: lead.region
+        )
+        error.count = lead.epoch
+        return error
+    }
+
+    static func otherLog(_ region: RegionID) -> Self {
+        Self(
+            code: .needsResync,
+            message: "The database of region '\(region)' does not follow the store's write-ahead log. Nothing was "
+                + "queued. Replace it with a copy of a healthy database.",
+            region: region
+        )
+    }
+
+    /// `count` is the index of the head.
+    static func notAtHead(_ append: WALCommand.Append, _ head: WALPosition) -> Self {
+        var error = Self(
+            code: .replayPending,
+            message:
+                "The database of region '\(append.region)' is at index \(append.base.index), which is not the head "
+                + "of the write-ahead log at index \(head.index). Nothing was queued. It has to catch up from its queue.",
+            region: append.region
+        )
+        error.count = head.index
+        return error
+    }
+
+    /// `count` is the current fence.
+    static func staleFence(current: UInt64) -> Self {
+        var error = Self(
+            code: .staleToken,
+            message: "The append was prepared before a request was refused. Nothing was queued. Send it with fence "
+                + "\(current) if its transaction is still open."
+        )
+        error.count = current
+        return error
+    }
+
+    static func markClearsItself(_ region: RegionID) -> Self {
+        Self(
+            code: .illegalTransition,
+            message: "With write-ahead replication, the mark of region '\(region)' clears by itself as soon as its "
+                + "database matches the log. Nothing was changed. Replace the database with a copy of a healthy one.",
+            region: region
+        )
+    }
+
+    /// The value of `field` in ``needsTarget(_:)``.
+    static let walField = "writeAhead"
+
+    static func needsTarget(_ region: RegionID) -> Self {
+        var error = Self.invalid(
+            field: walField,
+            "The queue of region '\(region)' holds a write-ahead log, which only a ReplicatedDatabase or a replica can "
+                + "deliver. Nothing was sent. Start the service that has this store."
+        )
+        error.region = region
+        return error
+    }
+
+    // MARK: Errors in a region
+
+    static var outboxNotEmpty: Self {
+        Self(
+            code: .replayPending,
+            message: "The table holdfast_outbox has writes that other regions may lack. Nothing was changed. Follow "
+                + "'Moving from an outbox' in the article 'Write-ahead replication'."
+        )
+    }
+
+    static func cursorRow(_ row: String) -> Self {
+        Self(
+            code: .damaged,
+            message:
+                "The table holdfast_position has a row that Holdfast did not write: '\(row)'. Nothing was changed. "
+                + "Replace the database with a copy of a healthy one."
+        )
+    }
+
+    static func wrongRecipient(_ addressed: RegionID, actual: RegionID) -> Self {
+        .invalid(
+            field: "region",
+            "This is region '\(actual)', but the message is for '\(addressed)'. Nothing was changed. Correct the address "
+                + "of '\(addressed)' in the process that has the store."
+        )
+    }
+
+    static func notApplied(_ entry: WALEntry, in region: RegionID, _ cause: any Error) -> Self {
+        Self(
+            code: .replayPending,
+            message:
+                "Region '\(region)' could not apply the entry at index \(entry.position.index), and has rolled back "
+                + "the batch. The store sends it again. The error was: \(cause)",
+            region: region
+        )
+    }
+
+    static func unconfirmed(primary: RegionID?, _ cause: String) -> Self {
+        Self(
+            code: .outcomeUnknown,
+            message: "The request may or may not take effect. Repeat it with the same ID. The cause: \(cause)",
+            region: primary
+        )
+    }
+
+    static func notAttempted(in region: RegionID, _ cause: String) -> Self {
+        Self(
+            code: Task.isCancelled ? .cancelled : .overloaded,
+            message: "Region '\(region)' has not begun the request. Repeat it with the same ID. The cause: \(cause)"
+        )
+    }
+
+    static func notReached(_ index: UInt64, in region: RegionID, applied: UInt64) -> Self {
+        var error = Self(
+            code: Task.isCancelled ? .cancelled : .replayPending,
+            message: "The database of region '\(region)' is at index \(applied), and has not reached \(index) in time. "
+                + "Wait longer, or read in the primary.",
+            region: region
+        )
+        error.count = index - min(index, applied)
+        return error
+    }
+}

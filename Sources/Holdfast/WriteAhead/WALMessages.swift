@@ -1,0 +1,147 @@
+internal import RegionFailover
+package import ReplayFormat
+internal import ReplayStore
+package import TextFormats
+
+// The messages between a store and the regions' databases. They have the syntax of the control socket.
+
+/// A message from the store to a region's database, of the kind `replicate`.
+struct WALDelivery: Sendable {
+    enum Content: Sendable {
+        /// Asks only for the cursor.
+        case read
+        /// Replaces the ID of the database's log by compare-and-swap (R9).
+        case claim(replacing: UInt64, deployment: UInt64)
+        /// Asks whether the database has reached the head of the log (R6).
+        case probe(WALPosition)
+        case entries([WALEntry])
+    }
+
+    /// The recipient, so that a wrong address cannot make one database answer for two regions.
+    var region: RegionID
+    var log: UInt64
+    var content: Content
+
+    init(to region: RegionID, log: UInt64, _ content: Content) {
+        (self.region, self.log, self.content) = (region, log, content)
+    }
+
+    init(decoding bytes: [UInt8]) throws(HoldfastError) {
+        let message = try ControlMessage(decoding: bytes[...])
+        guard message.kind == "replicate" else { throw .malformed("a database takes only 'replicate'") }
+        (region, log, content) = try message.read { (members) throws(JSONError) in
+            var content = Content.read
+            if let head: WALPosition = try members.optional("head") { content = .probe(head) }
+            if let old: UInt64 = try members.optional("replacing") {
+                content = .claim(replacing: old, deployment: try members.required("deployment"))
+            }
+            return (try members.required("region"), try members.required("log"), content)
+        }
+        if case .writes(let writes) = message.content { content = .entries(try writes.map(WALEntry.init)) }
+    }
+
+    var encoded: [UInt8] {
+        var message = ControlMessage("replicate", ["region": region, "log": log])
+        switch content {
+        case .read: break
+        case .claim(let old, let deployment):
+            message.members.all += [("replacing", old.json), ("deployment", deployment.json)]
+        case .probe(let head): message.members.all.append(("head", head.json))
+        case .entries(let entries): message.content = .writes(entries.map(\.write))
+        }
+        return message.linked
+    }
+
+    /// Sends the message, and returns the database's response.
+    func send(to target: any ReplayTarget, for batch: ReplayBatch? = nil) async throws -> WALResponse {
+        try WALResponse(decoding: try await target.exchange(encoded, for: batch))
+    }
+}
+
+/// A database's response to a ``WALDelivery``.
+struct WALResponse: Sendable {
+    var cursor: DatabaseCursor
+    /// Whether the database follows the sender's log, and has everything that was sent.
+    var fits: Bool
+
+    init(_ cursor: DatabaseCursor, fits: Bool) { (self.cursor, self.fits) = (cursor, fits) }
+
+    init(decoding bytes: [UInt8]) throws(RegionUnavailable) {
+        do throws(HoldfastError) {
+            (cursor, fits) = try ControlMessage(decoding: bytes[...]).read { (members) throws(JSONError) in
+                let cursor = DatabaseCursor(
+                    deployment: try members.required("deployment"),
+                    log: try members.required("log"),
+                    position: try members.required("position")
+                )
+                return (cursor, try members.required("fits"))
+            }
+        } catch {
+            throw RegionUnavailable("the route must respond with the bytes that ReplicatedDatabase.receive returns")
+        }
+    }
+
+    var encoded: [UInt8] {
+        let members: Members = [
+            "deployment": cursor.deployment, "log": cursor.log, "position": cursor.position, "fits": fits,
+        ]
+        return ControlMessage("ok", members).linked
+    }
+}
+
+extension WALPosition: JSONReadable {
+    package var json: JSON { (["index": index, "tag": tag] as Members).json }
+    package static var form: String { "an object with \"index\" and \"tag\"" }
+
+    package init?(json: JSON) {
+        guard let members = Members(json: json), let index: UInt64 = try? members.required("index"),
+            let tag: UInt64 = try? members.required("tag")
+        else { return nil }
+        self.init(index: index, tag: tag)
+    }
+}
+
+// MARK: - From the primary to the store
+
+extension ControllerLink {
+    /// Switches the deployment to write-ahead replication, unless it uses that already.
+    func startWAL() async throws { _ = try await ask(ControlMessage("wal-start"), expecting: "events", [JSON].self) }
+
+    /// Appends entries to the write-ahead log, and returns the current fence.
+    func append(_ append: WALCommand.Append, _ entries: [WALEntry]) async throws -> UInt64 {
+        let members: Members = [
+            "region": append.region, "log": append.log, "base": append.base, "fence": append.fence,
+            "raisesFence": append.raisesFence,
+        ]
+        let request = ControlMessage("wal-append", members, .writes(entries.map(\.write)))
+        return try await ask(request, expecting: "count", UInt64.self)
+    }
+}
+
+extension ControlTarget {
+    /// Executes the request `wal-append`.
+    func appendToWAL(_ request: ControlMessage) async throws(HoldfastError) -> FailoverOutcome {
+        var append = try request.read { (members) throws(JSONError) in
+            let base: WALPosition = try members.required("base")
+            return WALCommand.Append(
+                region: try members.required("region"),
+                log: try members.required("log"),
+                base: base,
+                head: base,
+                fence: try members.required("fence"),
+                raisesFence: try members.optional("raisesFence") ?? false
+            )
+        }
+        var writes: [OutstandingWrite] = []
+        if case .writes(let known) = request.content { writes = known }
+        if case .new = request.content { throw .malformed("the entries of a write-ahead log need identities") }
+        for write in writes {
+            let entry = try WALEntry(write)
+            guard entry.parent == append.head, write.incarnation == append.log else {
+                throw .malformed("the entry at index \(entry.position.index) does not follow its predecessor")
+            }
+            append.head = entry.position
+        }
+        return try await perform(appending: writes, to: regions) { .wal(.append(append, $0)) }
+    }
+}

@@ -1,0 +1,209 @@
+internal import Logging
+internal import Platform
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+/// Runs the requests of the primary with group commit: all that arrive during a round trip to the store share the next
+/// transaction.
+final class WALWriter: RegionWorker {
+    /// The outcome of each request of a transaction, by the bytes of its ID.
+    private typealias Results = [[UInt8]: Result<UInt64, any Error>]
+
+    /// The state of ``run()``.
+    private struct Progress {
+        /// Whether the store is known to use write-ahead replication.
+        var isStarted = false
+        var fence: UInt64 = 0
+        /// The most requests in a transaction; lowered if a queue's limits can never hold that many.
+        var requestsMax = 4096
+    }
+
+    /// The most bytes of a transaction; a larger write goes alone.
+    private static let bytesMax = 4 << 20
+    private static let retryMilliseconds: Int64 = 100
+    private static let catchUpMilliseconds: Int64 = 1000
+
+    let failure = Lock<(any Error)?>(nil)
+    let stop = WorkerStop()
+    private let connection: WALConnection
+    private let link: any ControllerLink
+    private let logger: Logger
+    private let waiting = Lock<[WALRequest]>([])
+    private let outage = Seldom()
+
+    init(_ connection: WALConnection, _ link: any ControllerLink, _ logger: Logger) {
+        (self.connection, self.link, self.logger) = (connection, link, logger)
+    }
+
+    private var region: RegionID { connection.region }
+
+    /// A request is in the log before it is confirmed, so nothing is left to hand over.
+    func isDrained() -> Bool { true }
+
+    /// Queues a request, and waits for its outcome.
+    func submit(_ request: WALRequest, within milliseconds: Int64) async throws -> UInt64 {
+        waiting.withLock { $0.append(request) }
+        stop.wakeUps.wake(region)
+        if let result = await request.result(within: milliseconds) { return try result.get() }
+        let cause =
+            failure.withLock { $0.map { "\($0)" } }
+            ?? (Task.isCancelled ? "its task was cancelled" : "the database or the store has not responded in time")
+        guard request.attempts > 0 else { throw HoldfastError.notAttempted(in: region, cause) }
+        throw HoldfastError.unconfirmed(primary: nil, cause)
+    }
+
+    func work() async {
+        var progress = Progress()
+        defer {
+            for request in waiting.withLock({ exchange(&$0, with: []) }) {
+                request.finish(.failure(HoldfastError.unconfirmed(primary: nil, "the service is shutting down")))
+            }
+        }
+        while !Task.isCancelled {
+            let (version, isLast) = (stop.wakeUps.version(of: nil), stop.wakeUps.isEnded)
+            var batch: [WALRequest] = []
+            do {
+                if !progress.isStarted {
+                    // Check the database first: starting the log shuts out the programs that still use an outbox.
+                    _ = try await connection.read()
+                    try await link.startWAL()
+                    progress.isStarted = true
+                }
+                batch = takeBatch(progress.requestsMax)
+                if !batch.isEmpty { try await commit(batch, fence: &progress.fence) }
+                failure.withLock { $0 = nil }
+                if outage.end() { logger.notice("Writes reach the write-ahead log again") }
+                guard batch.isEmpty else { continue }
+                if isLast { return }
+                await stop.wakeUps.wait(for: nil, after: version)
+            } catch {
+                failure.withLock { $0 = error }
+                if isLast, batch.isEmpty { return }
+                await recover(from: error, batch, &progress)
+            }
+        }
+    }
+
+    private func takeBatch(_ requestsMax: Int) -> [WALRequest] {
+        waiting.withLock { waiting in
+            var bytes = 0
+            let count = waiting.prefix(requestsMax).prefix { request in
+                bytes += request.write.rawBytes
+                return bytes <= Self.bytesMax
+            }.count
+            let batch = waiting.prefix(max(1, count))
+            waiting.removeFirst(batch.count)
+            // More may be waiting behind a batch whose callers have all given up.
+            if !waiting.isEmpty { stop.wakeUps.wake(region) }
+            return batch.filter { $0.beginAttempt() }
+        }
+    }
+
+    // MARK: One transaction
+
+    /// Applies the requests (R2), appends their entries (R3), and reports their outcomes only after the commit (R4).
+    private func commit(_ batch: [WALRequest], fence: inout UInt64) async throws {
+        let results = try await connection.transaction { transaction in
+            let start = transaction.cursor
+            let (entries, results) = try await apply(batch, in: &transaction)
+            try await transaction.record(entries)
+            // Even a transaction without entries appends. That proves that its repeated and refused requests were judged
+            // by the primary, against the latest state.
+            var append = WALCommand.Append(
+                region: region,
+                log: start.log,
+                base: start.position,
+                head: transaction.cursor.position,
+                fence: fence,
+                raisesFence: results.values.contains { (try? $0.get()) == nil }
+            )
+            do {
+                fence = try await link.append(append, entries)
+            } catch let error as HoldfastError where error.code == .staleToken {
+                // Another process has refused a request, which may be one whose caller has given up here (R10).
+                fence = error.count ?? 0
+                guard !batch.contains(where: \.isAbandoned) else { throw error }
+                // Keep the lock for the retry, or that process could raise the fence again.
+                append.fence = fence
+                fence = try await link.append(append, entries)
+            }
+            return results
+        }
+        for request in batch {
+            if let result = results[Array(request.id.utf8)] { request.finish(result) }
+        }
+    }
+
+    private func apply(_ batch: [WALRequest], in transaction: inout WALTransaction) async throws
+        -> (entries: [WALEntry], results: Results)
+    {
+        let (known, start) = (try await transaction.known(among: batch.map(\.id)), transaction.cursor.position.index)
+        var (entries, results): ([WALEntry], Results) = ([], [:])
+        for request in batch {
+            // Swift would consider two spellings of an accented letter equal, but the databases compare bytes.
+            let id = Array(request.id.utf8)
+            guard results[id] == nil else { continue }
+            if known.contains(id) {
+                results[id] = .success(start)
+            } else if let error = request.abortError {
+                results[id] = .failure(error)
+            } else {
+                let entry = WALEntry(request.write, request: request.id, origin: region, after: transaction.cursor)
+                do {
+                    results[id] = try await transaction.apply(entry).map { .failure($0) }
+                } catch let aborted as WALTransaction.Aborted {
+                    request.abortError = aborted.cause
+                    throw aborted
+                }
+                guard results[id] == nil else { continue }
+                results[id] = .success(entry.position.index)
+                entries.append(entry)
+            }
+        }
+        return (entries, results)
+    }
+
+    // MARK: Failures
+
+    /// Ends the requests of a rolled-back transaction if a retry cannot help them, and otherwise queues them again.
+    private func recover(from error: any Error, _ batch: [WALRequest], _ progress: inout Progress) async {
+        let refusal = error as? HoldfastError
+        if let refusal, batch.count > 1, refusal.neverFits || refusal.code == .tooLarge {
+            progress.requestsMax = batch.count / 2
+            return requeue(batch)
+        }
+        if let refusal, !batch.isEmpty, [.staleEpoch, .full, .tooLarge].contains(refusal.code) {
+            return fail(batch, refusal)
+        }
+        requeue(batch)
+        if error is WALTransaction.Aborted || refusal?.code == .staleToken { return }
+        // The store was replaced by a new one.
+        if refusal?.code == .notConfigured { progress.isStarted = false }
+        // A new primary is usually a little behind. Leave the database to the queue until it has reached the head.
+        if let refusal, refusal.code == .replayPending, !batch.isEmpty, let head = refusal.count,
+            let applied = try? await connection.read().position.index, applied < head
+        {
+            let reached = try? await connection.wait(for: head, atMost: Self.catchUpMilliseconds)
+            if reached ?? 0 >= head { return }
+        }
+        if outage.turn() != nil {
+            logger.warning(
+                "Writes cannot reach the write-ahead log; retrying",
+                metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"]
+            )
+        }
+        try? await Task.sleep(for: .milliseconds(Self.retryMilliseconds))
+    }
+
+    private func requeue(_ batch: [WALRequest]) { waiting.withLock { $0 = (batch + $0).filter { !$0.isAbandoned } } }
+
+    private func fail(_ batch: [WALRequest], _ refusal: HoldfastError) {
+        let primary = refusal.code == .staleEpoch ? refusal.region : nil
+        let error = primary.map { HoldfastError(code: .notLeader, message: refusal.message, region: $0) } ?? refusal
+        for request in batch {
+            // The store has refused this attempt, but it may have accepted an earlier one.
+            request.finish(.failure(request.attempts == 1 ? error : .unconfirmed(primary: primary, refusal.message)))
+        }
+    }
+}

@@ -1,0 +1,41 @@
+// Promotions for write-ahead replication. They need no closing: the store accepts log entries only from the acting
+// primary, so a former primary cannot commit even while its lease is valid.
+
+extension FailoverMachine {
+    /// Replaces an acting primary whose database differs from the log, if another region can take over.
+    package mutating func replaceDivergedPrimary(pending: [RegionID: QueueSummary], now: Timestamp)
+        throws(FailoverError) -> [FailoverEvent]
+    {
+        guard pending[actingPrimary]?.isDiverged == true, let new = candidates(pending, comparesAge: true).first else {
+            return []
+        }
+        return try replace(actingPrimaryIndex, by: new, pending, now).events
+    }
+
+    /// Makes sure that the acting primary is one of the regions whose database the log continues from.
+    ///
+    /// Roles and tiers only decide among those regions, because no other one can write.
+    package mutating func promote(oneOf advanced: [RegionID], now: Timestamp) throws(FailoverError) -> [FailoverEvent] {
+        let (old, replaced) = (actingPrimaryIndex, actingPrimary)
+        guard !advanced.contains(replaced),
+            let target = (configuration.tiers.joined() + configuration.regions).first(where: advanced.contains)
+        else { return [] }
+        try promote(try find(target), now)
+        regions[old].role = .secondary
+        assertInvariants()
+        let kind = FailoverEvent.Kind.switchedOver(replaced: replaced, epoch: epoch, pending: .empty)
+        return [FailoverEvent(kind: kind, at: time, region: target)]
+    }
+}
+
+extension FailoverError {
+    /// The error for promoting a region whose database differs from the write-ahead log.
+    package static func diverged(_ region: RegionID) -> Self {
+        Self(
+            code: .needsResync,
+            message: "Region '\(region)' cannot lead, because its database differs from the write-ahead log. Replace "
+                + "the database with a copy of a healthy one; the mark then clears by itself.",
+            region: region
+        )
+    }
+}

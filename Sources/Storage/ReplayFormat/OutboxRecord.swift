@@ -1,0 +1,89 @@
+private import Bytes
+package import RegionFailover
+
+/// What a store remembers about the outboxes that relay to it: the row `outbox` of the superblock.
+package struct OutboxRecord: Sendable, Hashable {
+    /// The newest write that one incarnation of an outbox has relayed.
+    private struct Watermark: Sendable, Hashable {
+        var identity: WriteIdentity
+        /// The latest time at which any of its relayed writes was made, on the origin's clock.
+        var made: Timestamp
+
+        func covers(_ write: OutstandingWrite) -> Bool {
+            identity.origin == write.origin && identity.incarnation == write.incarnation
+        }
+    }
+
+    /// The writes that a region relayed while another region was the primary.
+    package struct LateWrites: Sendable, Hashable {
+        package var count: UInt64
+        /// When the last one arrived.
+        package var last: Timestamp
+    }
+
+    private static let watermarksMax = 64
+
+    /// The watermarks, with the most recently used one last.
+    private var watermarks: [Watermark] = []
+    package private(set) var late: [RegionID: LateWrites] = [:]
+
+    package init() {}
+
+    /// Whether a write is new although its number has been relayed before, which shows that its database was restored.
+    ///
+    /// A write that is merely repeated cannot have been made after every relayed write of its outbox.
+    package func reusesNumber(_ write: OutstandingWrite) -> Bool {
+        guard let made = write.timestamp, let mark = watermarks.last(where: { $0.covers(write) }) else { return false }
+        return write.sequence <= mark.identity.sequence && made > mark.made
+    }
+
+    /// Raises the watermark of the write's outbox.
+    package mutating func add(_ write: OutstandingWrite) {
+        guard let made = write.timestamp else { return }
+        var mark = Watermark(identity: write.identity, made: made)
+        if let index = watermarks.lastIndex(where: { $0.covers(write) }) {
+            let old = watermarks.remove(at: index)
+            (mark.identity.sequence, mark.made) = (max(write.sequence, old.identity.sequence), max(made, old.made))
+        }
+        watermarks.append(mark)
+        if watermarks.count > Self.watermarksMax { watermarks.removeFirst() }
+    }
+
+    package mutating func addLate(_ count: UInt64, from origin: RegionID, now: Timestamp) {
+        late[origin] = LateWrites(count: (late[origin]?.count ?? 0) &+ count, last: now)
+    }
+
+    package func encoded() -> [UInt8] {
+        var bytes = [UInt8](bigEndian: UInt16(watermarks.count))
+        for mark in watermarks {
+            bytes.append(region: mark.identity.origin)
+            bytes.append(bigEndian: mark.identity.incarnation)
+            bytes.append(bigEndian: mark.identity.sequence)
+            bytes.append(bigEndian: mark.made.milliseconds)
+        }
+        bytes.append(bigEndian: UInt32(late.count))
+        for (origin, writes) in late.sorted(by: { $0.key < $1.key }) {
+            bytes.append(region: origin)
+            bytes.append(bigEndian: writes.count)
+            bytes.append(bigEndian: writes.last.milliseconds)
+        }
+        return bytes
+    }
+
+    package init(decoding fields: Span<UInt8>) throws(FormatError) {
+        var reader = ByteReader(fields)
+        for _ in 0..<(try reader.number(UInt16.self, "watermarks")) {
+            let identity = WriteIdentity(
+                origin: try reader.region("origin"),
+                incarnation: try reader.number(UInt64.self, "incarnation"),
+                sequence: try reader.number(UInt64.self, "sequence")
+            )
+            watermarks.append(Watermark(identity: identity, made: Timestamp(milliseconds: try reader.signed("made"))))
+        }
+        for _ in 0..<(try reader.number(UInt32.self, "origins")) {
+            let (origin, count) = (try reader.region("origin"), try reader.number(UInt64.self, "late writes"))
+            late[origin] = LateWrites(count: count, last: Timestamp(milliseconds: try reader.signed("last")))
+        }
+        try reader.end("the row 'outbox'")
+    }
+}

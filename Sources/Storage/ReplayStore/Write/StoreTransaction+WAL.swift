@@ -1,0 +1,79 @@
+package import RegionFailover
+package import ReplayFormat
+
+// The storage operations of write-ahead replication. The rules that use them are in the module Holdfast.
+
+extension WALState {
+    /// Decodes the row of a store that has the feature; a recovery may have lost the row.
+    fileprivate init(_ fields: [UInt8]?, in store: StoreID) throws(HoldfastError) {
+        let stored = try fields.map { (fields) throws(HoldfastError) in
+            try format("The row of the write-ahead log") { () throws(FormatError) in
+                try WALState(decoding: fields.span)
+            }
+        }
+        self = stored ?? WALState(store: store)
+        // Restoring, loading and recovering all give a store a new identity, and the result can lack the latest entries.
+        if stored?.store != store { (isStale, head) = (true, nil) }
+    }
+}
+
+extension StoreView {
+    /// The state of the write-ahead log; nil if the deployment does not use one.
+    package func wal() throws(HoldfastError) -> WALState? {
+        superblock.hasWAL ? try WALState(try controllerRow(WALState.key), in: superblock.store) : nil
+    }
+}
+
+extension StoreTransaction {
+    /// The state of the write-ahead log; nil if the deployment does not use one.
+    package func wal() throws(HoldfastError) -> WALState? {
+        core.superblock.hasWAL ? try WALState(try row(WALState.key, in: .controller), in: storeID) : nil
+    }
+
+    /// Stores the state of the write-ahead log; from then on, the store refuses all other appends.
+    package mutating func store(_ wal: WALState) throws(HoldfastError) {
+        try put(wal.encoded(), key: WALState.key, in: .controller)
+        if !core.superblock.hasWAL { (core.superblock.hasWAL, core.superblockChanged) = (true, true) }
+    }
+
+    /// Sets or clears a region's resync mark, and returns the event if that is a change.
+    package mutating func setNeedsResync(
+        _ isNeeded: Bool,
+        of region: RegionID,
+        now: Timestamp
+    ) throws(HoldfastError) -> [FailoverEvent] {
+        let queue = try queue(region)
+        if isNeeded { return try markResync(queue, now: now) }
+        guard queue.row.needsResync else { return [] }
+        try clearResync(region)
+        return try record(.resyncCleared, of: region, now: now)
+    }
+
+    /// Drops all entries of a queue for a reset, and lists them in the table `lost`.
+    package mutating func discardQueue(of region: RegionID, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
+        let queue = try queue(region)
+        try storeSingles(queue)
+        // This also wakes the region's replay, which has to claim the database even if the queue was empty.
+        change(queue)
+        guard queue.row.entries > 0 else { return [] }
+        return try dropHead(of: queue, .to(queue.row.nextPosition), .dropped, marksResync: false, now: now)
+    }
+
+    /// Whether a full queue drops its oldest entries instead of refusing new ones.
+    ///
+    /// A region of a write-ahead log that needs a resync cannot empty its queue, so refusing would stop all writes.
+    func dropsOldest(_ queue: QueueState) -> Bool {
+        queue.row.limits.overflow == .dropOldest || queue.row.needsResync && core.superblock.hasWAL
+    }
+}
+
+extension HoldfastError {
+    /// The error for an append that would bypass the write-ahead log.
+    static var bypassesWAL: Self {
+        Self(
+            code: .illegalTransition,
+            text: "The store uses write-ahead replication, so it takes writes only from a ReplicatedDatabase. "
+                + "\(ErrorText.nothingQueued). Stop the programs that use an outbox or append directly."
+        )
+    }
+}

@@ -1,0 +1,74 @@
+import Foundation
+import Holdfast
+import HoldfastTesting
+import Platform
+import TestSupport
+import Testing
+
+@Suite("The subcommands for a write-ahead log", .timeLimit(.minutes(20)), .throttled, .needsPython)
+struct ReplicationTests {
+    private func run(_ command: String, _ d: WALDeployment) async throws -> Tool.Outcome {
+        try await Tool.runBeside(command.split(separator: " ").map { $0 == "STORE" ? d.path : String($0) })
+    }
+
+    private func states(_ d: WALDeployment) async throws -> [String?] {
+        try await run("replication status STORE", d).lines.map { try object($0)?["database"] as? String }
+    }
+
+    @Test("R8: a database is fit to be copied only if it is not marked, and has applied the head") func source()
+        async throws
+    {
+        try await WALDeployment.run { d in
+            d.ap.faults.withLock { $0.isUnreachable = true }
+            try await d.us.submit("a")
+            try await d.eu.restore()
+            try await d.eu.expectSoon { try await d.marked == ["eu"] }
+            #expect(try await states(d) == ["ok", "needsResync", "ok"])
+            let behind = try await run("replication check-source STORE ap --within 0s", d)
+            #expect(behind.status == 1 && behind.talk.contains("has not reached 2"))
+            let marked = try await run("replication check-source STORE eu", d)
+            #expect(marked.status == 1 && marked.talk.contains("has no replicated data"))
+            #expect(try await run("replication check-source STORE us --within 10m", d).status == 0)
+            let doctor = try await run("doctor STORE", d)
+            #expect(
+                doctor.status == 1 && doctor.lines.contains { $0.contains("region eu") && $0.contains("check-source") }
+            )
+        }
+    }
+
+    @Test("an operator can reset the log, and let the reset finish without a region") func reset() async throws {
+        try await WALDeployment.run { d in
+            d.eu.faults.withLock { $0.isUnreachable = true }
+            let log = try await d.wal.id
+            #expect(try await run("replication reset STORE", d).status == 0)
+            #expect(try await d.wal.id == log)
+            #expect(try await run("replication reset STORE --yes", d).status == 0)
+            try await d.us.expectSoon { try await d.controller.health().awaitedRegions == ["eu"] }
+            #expect(try await states(d) == ["claimed", "awaited", "claimed"])
+            #expect(try await run("doctor STORE", d).output.contains("holdfast replication skip"))
+            #expect(try await run("replication skip STORE eu", d).status == 0)
+            #expect(try await d.wal.head == nil)
+            #expect(try await run("replication skip STORE eu --yes", d).status == 0)
+            #expect(try await states(d) == ["ok", "needsResync", "ok"])
+        }
+    }
+
+    @Test("a compacted store keeps its log, and a loaded or recovered one resets it") func copies() async throws {
+        try await WALDeployment.run { d in
+            d.eu.faults.withLock { $0.isUnreachable = true }
+            try await d.us.submit("a")
+            try await d.closeStore()
+            let dump = try await run("dump STORE", d).output
+            for (verb, isStale) in [("compact", false), ("recover", true), ("load", true)] {
+                let path = d.directory.appending(verb)
+                let made = try await beside {
+                    try Tool.run(verb == "load" ? [verb, path] : [verb, d.path, "--to", path], input: dump)
+                }
+                #expect(made.status == 0, "\(verb): \(made.talk)")
+                let wal = try StoreReader.open(path).look { (view) throws(HoldfastError) in try view.wal() }
+                #expect(wal?.isStale == isStale, "\(verb)")
+                #expect(try await Tool.runBeside(["check", path, "--level", "full"]).status == 0, "\(verb)")
+            }
+        }
+    }
+}

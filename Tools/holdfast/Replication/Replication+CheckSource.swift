@@ -1,0 +1,67 @@
+import ArgumentParser
+import Holdfast
+import Platform
+
+extension Replication {
+    struct CheckSource: ParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "check-source",
+            abstract: "Check that a region's database is fit to be copied to another region.",
+            discussion: """
+                This notes the head of the log, and waits until the region has applied it. Any copy that you take \
+                afterwards can continue from the queue of the region that gets it. So stop that region, or add it to the \
+                deployment, before you run this. The exit code is 0 if the database is fit, and 1 if it is not.
+
+                Example:
+                  holdfast replication check-source ./store us-east-1 && pg_dump ...
+                """
+        )
+
+        @OptionGroup var argument: StorePath
+        @Argument(help: "The region to copy from.", completion: .regions, transform: regionArgument)
+        var region: RegionID
+        @Option(help: ArgumentHelp("How long the region may take to catch up (default 10s).", valueName: "duration"))
+        var within: LengthOfTime?
+        @OptionGroup var format: FormatOption
+
+        func run() throws {
+            let (store, start) = (argument.store, System.elapsedMilliseconds)
+            var noted: (log: UInt64, index: UInt64)?
+            while true {
+                let state = try StoreReader.open(store).state()
+                let wal = try state.requireWAL(store)
+                guard let (status, queue) = state.regions.first(where: { $0.status.region == region }) else {
+                    throw HoldfastError.unknownRegion(region).at(store)
+                }
+                guard let head = wal.head, noted?.log ?? wal.id == wal.id else {
+                    throw unfit("The log is being reset.")
+                }
+                if let problem = state.walProblem(of: queue, in: store) { throw unfit(problem.finding) }
+                guard status.state == .healthy || status.state == .recovering else {
+                    throw unfit("It is \(status.state.rawValue), so the store cannot verify its database.")
+                }
+                let (wanted, applied) = (noted?.index ?? head.index, head.index - min(head.index, queue.entries))
+                noted = (wal.id, wanted)
+                guard applied < wanted else {
+                    return try format.forObject.print([
+                        Field("region", region), Field("fit", true, as: "fit to be copied", "yes"),
+                        Field("index", applied, as: "has applied index"),
+                    ])
+                }
+                guard System.elapsedMilliseconds - start < Int64(clamping: within?.milliseconds ?? 10_000) else {
+                    throw unfit("It has applied index \(applied), and has not reached \(wanted) in time.")
+                }
+                System.sleep(milliseconds: 50)
+            }
+        }
+
+        private func unfit(_ reason: String) -> Failure {
+            Failure(
+                .other,
+                code: "unfitSource",
+                "Do not copy the database of region '\(region)'. \(reason)",
+                next: "holdfast replication status \(shellQuoted(argument.store))"
+            )
+        }
+    }
+}

@@ -1,0 +1,44 @@
+import ArgumentParser
+import Holdfast
+
+extension Replication {
+    struct Skip: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "skip",
+            abstract: "Let a reset of the log finish without a region whose database is gone.",
+            discussion: """
+                The log continues from the most advanced of the other databases. Confirmed writes that only the skipped \
+                region has are lost, and that region needs a resync when it returns. Without --yes, only the plan is \
+                printed.
+
+                Example:
+                  holdfast replication skip ./store eu-west-1 --yes
+                """
+        )
+
+        @OptionGroup var target: Region.Target
+        @Flag(help: "Apply the plan (default: print it).")
+        var yes = false
+
+        func run() async throws {
+            guard !yes else { return try await target.change(.wal(.skip(target.region))) }
+            let (store, region) = (target.argument.store, target.region)
+            let state = try StoreReader.open(store).state()
+            let wal = try state.requireWAL(store)
+            try state.check(region, store)
+            try target.format.forObject.printPlan(
+                "finish the reset without \(region), and give up the writes that only its database has",
+                [
+                    Field(json: "verb", "replication skip"), Field("region", region),
+                    Field("awaited", state.awaitedRegions, as: "the reset waits for"),
+                    Field(
+                        "index",
+                        wal.cursors.filter { $0.key != region }.map(\.value.position.index).max(),
+                        as: "highest other index"
+                    ),
+                ],
+                next: "holdfast replication skip \(shellQuoted(target.argument.path.given)) \(region) --yes"
+            )
+        }
+    }
+}

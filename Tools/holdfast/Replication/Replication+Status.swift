@@ -1,0 +1,49 @@
+import ArgumentParser
+import Holdfast
+
+extension Replication {
+    struct Status: ParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "status",
+            abstract: "Show how far each region's database has applied the log, and which ones differ from it.",
+            discussion: """
+                A database is 'ok' if it follows the log, 'needsResync' if it differs from it, and 'awaited', 'claimed' \
+                or 'skipped' during a reset.
+
+                Example:
+                  holdfast replication status ./store
+                """
+        )
+
+        @OptionGroup var argument: StorePath
+        @OptionGroup var format: FormatOption
+
+        func run() throws {
+            let state = try StoreReader.open(argument.store).state()
+            let wal = try state.requireWAL(argument.store)
+            let printer = ListPrinter(format.forList)
+            var notes: [String] = []
+            for (status, queue) in state.regions {
+                let problem = state.walProblem(of: queue, in: argument.store)
+                if let problem { notes.append("\(queue.region): \(problem.finding) \(problem.action)") }
+                // The queue holds the end of the log, so a healthy region has acknowledged everything before it.
+                let acknowledged = wal.head.map { $0.index - min($0.index, queue.entries) }
+                let index = wal.cursors[queue.region]?.position.index ?? (queue.needsResync ? nil : acknowledged)
+                try printer.row([
+                    Field("region", queue.region), Field("role", status.role.rawValue),
+                    Field("database", Self.word(for: queue, wal, state)), Field("index", index),
+                    Field("head", wal.head?.index), Field(json: "log", wal.id),
+                    Field(json: "deployment", wal.deployment), Field(json: "finding", problem?.finding).unlessNull,
+                    Field(json: "action", problem?.action).unlessNull,
+                ])
+            }
+            try printer.end(empty: "The deployment has no region.", notes: notes)
+        }
+
+        private static func word(for queue: QueueStatistics, _ wal: WALState, _ state: StoreState) -> String {
+            guard wal.head == nil else { return queue.needsResync ? "needsResync" : "ok" }
+            if state.awaitedRegions.contains(queue.region) { return "awaited" }
+            return wal.skipped.contains(queue.region) ? "skipped" : "claimed"
+        }
+    }
+}

@@ -1,0 +1,55 @@
+import ArgumentParser
+import Holdfast
+
+struct Replication: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "replication",
+        abstract: "Show and repair the write-ahead log that keeps the regions' databases equal.",
+        discussion: """
+            To add or rebuild a region, stop it, check a source, copy that region's database, and start it again:
+              holdfast replication status ./store
+              holdfast replication check-source ./store us-east-1
+            """,
+        subcommands: [Status.self, CheckSource.self, Skip.self, Reset.self]
+    )
+}
+
+extension StoreState {
+    /// The write-ahead log of the store at `path`; throws if it has none.
+    func requireWAL(_ path: String) throws(HoldfastError) -> WALState {
+        guard let wal else { throw .noWAL.at(path) }
+        return wal
+    }
+
+    /// The regions whose databases the running reset waits for.
+    var awaitedRegions: [RegionID] { wal?.awaited(among: queues.map(\.region)) ?? [] }
+
+    /// What is wrong with a region's database, and what to do about it; nil if it follows the write-ahead log.
+    func walProblem(of queue: QueueStatistics, in store: String) -> (finding: String, action: String)? {
+        guard let wal else { return nil }
+        let (path, database) = (shellQuoted(store), "Its database \(wal.diagnosis(of: queue.region)).")
+        if awaitedRegions.contains(queue.region) {
+            let finding = "The log is being reset, and nobody can write until this region has responded. \(database)"
+            guard !wal.isStale else { return (finding, "Start the service that has this store.") }
+            return (
+                finding,
+                "Start the region with its own database. If that is gone for good, run: holdfast replication skip "
+                    + "\(path) \(queue.region)"
+            )
+        }
+        guard queue.needsResync else { return nil }
+        let finding = "This region needs a resync, and cannot become the primary. \(database)"
+        let healthy = regions.filter { !$0.queue.needsResync }
+        guard let source = healthy.first(where: { $0.status.state == .healthy }) ?? healthy.first else {
+            return (
+                finding,
+                "No database matches the log. To continue from the newest, run: holdfast replication reset \(path)"
+            )
+        }
+        return (
+            finding,
+            "Stop the region, replace its database with a copy of that of \(source.queue.region), and start it. Before "
+                + "you copy, run: holdfast replication check-source \(path) \(source.queue.region)"
+        )
+    }
+}
