@@ -1,0 +1,100 @@
+import CPQ
+import CSQLite
+import Foundation
+
+/// The error of a statement.
+public struct DatabaseError: Error, CustomStringConvertible {
+    /// The database's message.
+    public let description: String
+}
+
+/// One connection to SQLite or PostgreSQL.
+///
+/// The C libraries block, so their calls run on a dedicated queue. `@unchecked`, because only that queue uses them.
+public final class Connection: @unchecked Sendable {
+    private let queue = DispatchQueue(label: "database")
+    private var sqlite: OpaquePointer?
+    private var postgres: OpaquePointer?
+
+    /// Connects to PostgreSQL if `place` is a connection string that begins with `host=`, and opens a file otherwise.
+    public init(_ place: String) throws {
+        if place.hasPrefix("host=") {
+            postgres = PQconnectdb(place + " options=-cclient_min_messages=error")
+            guard PQstatus(postgres) == CONNECTION_OK else { throw failure }
+        } else {
+            guard sqlite3_open(place, &sqlite) == SQLITE_OK else { throw failure }
+            sqlite3_busy_timeout(sqlite, 10_000)
+            for setting in ["journal_mode = WAL", "synchronous = FULL", "foreign_keys = ON"] {
+                _ = try runOnSQLite("PRAGMA \(setting)", [])
+            }
+        }
+    }
+
+    deinit {
+        sqlite3_close(sqlite)
+        PQfinish(postgres)
+    }
+
+    /// Runs a statement with the parameters `$1`, `$2` and so on, and returns the first column of its rows.
+    @discardableResult
+    public func run(_ sql: String, _ values: String...) async throws -> [String] {
+        // Both libraries would silently cut a value at its first NUL.
+        guard !values.contains(where: { $0.utf8.contains(0) }) else {
+            throw DatabaseError(description: "NUL in a value")
+        }
+        return try await withCheckedThrowingContinuation { continuation in
+            queue.async { [self] in
+                continuation.resume(
+                    with: Result { try postgres == nil ? runOnSQLite(sql, values) : runOnPostgres(sql, values) }
+                )
+            }
+        }
+    }
+
+    private var failure: DatabaseError {
+        DatabaseError(
+            description: postgres == nil
+                ? String(cString: sqlite3_errmsg(sqlite)) : String(cString: PQerrorMessage(postgres))
+        )
+    }
+
+    private func runOnPostgres(_ sql: String, _ values: [String]) throws -> [String] {
+        // A statement has already failed if the status is bad, so no transaction is lost silently.
+        if PQstatus(postgres) == CONNECTION_BAD { PQreset(postgres) }
+        let copies = values.map { strdup($0) }
+        let result = PQexecParams(
+            postgres,
+            sql,
+            Int32(values.count),
+            nil,
+            copies.map { UnsafePointer($0) },
+            nil,
+            nil,
+            0
+        )
+        defer {
+            PQclear(result)
+            for copy in copies { free(copy) }
+        }
+        guard [PGRES_COMMAND_OK, PGRES_TUPLES_OK].contains(PQresultStatus(result)) else { throw failure }
+        return (0..<PQntuples(result)).map { String(cString: PQgetvalue(result, $0, 0)) }
+    }
+
+    private func runOnSQLite(_ sql: String, _ values: [String]) throws -> [String] {
+        var statement: OpaquePointer?
+        defer { sqlite3_finalize(statement) }
+        guard sqlite3_prepare_v2(sqlite, sql, -1, &statement, nil) == SQLITE_OK else { throw failure }
+        let transient = unsafeBitCast(-1, to: sqlite3_destructor_type.self)
+        for (number, value) in zip(1..., values) {
+            sqlite3_bind_text(statement, sqlite3_bind_parameter_index(statement, "$\(number)"), value, -1, transient)
+        }
+        var rows: [String] = []
+        while true {
+            switch sqlite3_step(statement) {
+            case SQLITE_ROW: rows.append(sqlite3_column_text(statement, 0).map { String(cString: $0) } ?? "")
+            case SQLITE_DONE: return rows
+            default: throw failure
+            }
+        }
+    }
+}
