@@ -55,13 +55,17 @@ struct Restore: ParsableCommand {
         }
         let state = try StoreReader.open(to).state()
         let marked = state.queues.filter(\.needsResync).map(\.region)
+        let lacking =
+            try reader.superblock().hasWAL
+            ? "not known until the regions have reported; run: holdfast replication status \(shellQuoted(to))"
+            : marked.text
         try format.forObject.print([
             Field("store", to), Field("storeUUID", identity.description, as: "uuid"),
             Field("backup", backup, as: "restored from"), Field("entries", report.entries),
             Field("bytes", report.bytesAfter, as: "file size", bytesText(report.after)),
             Field("verified", true, "synced, and every checksum, position, counter and chain is correct"),
             Field("epoch", state.machine.epoch),
-            Field("needsResync", marked, as: "lack later writes", marked.text),
+            Field("needsResync", marked, as: "lack later writes", lacking),
         ])
     }
 
