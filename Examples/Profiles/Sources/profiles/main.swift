@@ -6,9 +6,13 @@ import Holdfast
 import HoldfastHTTP
 import ProfileDatabase
 
+func exit(_ code: Int32, saying message: String) -> Never {
+    FileHandle.standardError.write(Data("\(message)\n".utf8))
+    exit(code)
+}
+
 guard let settings = Settings(CommandLine.arguments, ProcessInfo.processInfo.environment) else {
-    FileHandle.standardError.write(Data("\(Settings.usage)\n".utf8))
-    exit(64)
+    exit(64, saying: Settings.usage)
 }
 
 // Holdfast runs its transactions on the first connection, so reads need another one.
@@ -27,7 +31,12 @@ if settings.links.isEmpty {
     (configuration.leaseMilliseconds, configuration.suspectAfterMilliseconds) = (2000, 3000)
     configuration.automaticFailover = true
     let store = settings.directory + "/store"
-    let controller = try await RegionFailoverController.openOrCreate(at: store, applying: configuration)
+    let controller: RegionFailoverController
+    do {
+        controller = try await .openOrCreate(at: store, applying: configuration)
+    } catch {
+        exit(1, saying: "\(error)")
+    }
     let sinks = settings.urls.mapValues { HTTPSink(url: $0.appending(path: "writes")) }
     replicated = ReplicatedDatabase(controller, sinks: sinks, connection: query, change: apply)
 } else {
@@ -90,7 +99,4 @@ signal(SIGTERM, SIG_IGN)
 let termination = DispatchSource.makeSignalSource(signal: SIGTERM)
 termination.setEventHandler(handler: running.cancel)
 termination.resume()
-if case .failure(let error) = await running.result, !running.isCancelled {
-    FileHandle.standardError.write(Data("\(error)\n".utf8))
-    exit(1)
-}
+if case .failure(let error) = await running.result, !running.isCancelled { exit(1, saying: "\(error)") }
