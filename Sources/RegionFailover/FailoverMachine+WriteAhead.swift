@@ -12,9 +12,9 @@ extension FailoverMachine {
         return try replace(actingPrimaryIndex, by: new, pending, now).events
     }
 
-    /// Makes sure that the acting primary is one of the regions whose database the log continues from.
+    /// Promotes one of the regions with the most advanced database after a reset, unless the primary is among them.
     ///
-    /// Roles and tiers only decide among those regions, because no other one can write.
+    /// The tiers only break ties, because the store refuses appends from a database that is behind the head of the log.
     package mutating func promote(oneOf advanced: [RegionID], now: Timestamp) throws(FailoverError) -> [FailoverEvent] {
         let (old, replaced) = (actingPrimaryIndex, actingPrimary)
         guard !advanced.contains(replaced),

@@ -104,7 +104,7 @@ package final class WALRegion: Sendable {
         }
     }
 
-    /// Replaces the database's rows while its service runs; by default, with none.
+    /// Restores a backup while the service is running; without a backup, it empties all tables.
     package func restore(_ backup: [String] = tables.map { "DELETE FROM \($0)" }) async throws {
         try await beside { [sql] in
             for statement in ["BEGIN"] + backup + ["COMMIT"] { try sql.run(statement) }

@@ -32,7 +32,7 @@ extension RegionReplay {
         await delivered(batch, attempt, &progress)
     }
 
-    /// Compares the database of a region whose queue is empty with the head of the log, once per interval (R6).
+    /// Checks that the database of an idle region is at the head of the log, at most once per second (R6).
     func probe(_ wal: WALState, at head: WALPosition, _ look: Look, _ progress: inout Progress)
         async throws(HoldfastError)
     {

@@ -104,9 +104,10 @@ public final class ReplicatedDatabase: Sendable {
     ///   - value: All that your function needs to make the change; at most ``OutstandingWrite/valueSizeMax`` bytes.
     ///   - timeoutMilliseconds: How long to wait out a failover, a backlog or an outage of the store.
     /// - Returns: An index of the log for ``wait(for:timeoutMilliseconds:)``.
-    /// - Throws: The error of your function or of a deferred constraint, which is final: neither this call nor an earlier
-    ///   one that has returned can still have an effect. ``HoldfastError`` with `tooLarge`, or `invalidConfiguration` for the
-    ///   ID. After any other ``HoldfastError``, such as `notLeader`, `full` or `outcomeUnknown`, the client should repeat
+    /// - Throws: The error of your function or of a deferred constraint. The request is then rolled back, and an earlier
+    ///   call with the same ID that has timed out cannot commit later either. ``HoldfastError`` with `tooLarge` for the key
+    ///   or the value, or with `invalidConfiguration` for the ID.
+    ///   After any other ``HoldfastError``, such as `notLeader`, `full` or `outcomeUnknown`, the client should repeat
     ///   the request with the same ID. With `notLeader`, ``HoldfastError/region`` is the primary, as far as it is known.
     @discardableResult
     public func submit(

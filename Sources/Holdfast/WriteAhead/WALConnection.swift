@@ -101,7 +101,9 @@ final class WALConnection: Sendable {
         }
     }
 
-    /// Returns nil if the task is cancelled, or if the writer keeps the connection while the store does not respond.
+    /// Reads the applied index; returns nil after a timeout or a cancellation.
+    ///
+    /// The timeout is needed because the writer holds the connection for as long as it waits for the store.
     private func readIndex(within milliseconds: Int64) async throws -> UInt64? {
         do {
             return try await SystemTime().run(within: min(milliseconds, 60_000)) {
@@ -200,8 +202,8 @@ struct WALTransaction {
 
     /// Runs the application's function in a savepoint, and advances the cursor.
     ///
-    /// Deferred constraints are checked here, because an entry that the store has accepted must be able to commit. Every
-    /// region does the same for each entry, so the result does not depend on which entries share a transaction.
+    /// Deferred constraints are checked here, because an entry that the store has accepted must be able to commit. All
+    /// regions check them after each entry, so the result does not depend on how entries are grouped into transactions.
     ///
     /// - Returns: The error of the function or of a constraint, after its changes were undone; nil on success.
     mutating func apply(_ entry: WALEntry) async throws -> (any Error)? {

@@ -3,7 +3,7 @@ package import ReplayFormat
 internal import ReplayStore
 package import TextFormats
 
-// The messages between a store and the regions' databases. They have the syntax of the control socket.
+// The messages between a store and the regions' databases. They are encoded as a `ControlMessage`.
 
 /// A message from the store to a region's database, of the kind `replicate`.
 struct WALDelivery: Sendable {

@@ -124,7 +124,7 @@ final class WALWriter: RegionWorker {
                 // Another process has refused a request, which may be one whose caller has given up here (R10).
                 fence = error.count ?? 0
                 guard !batch.contains(where: \.isAbandoned) else { throw error }
-                // Keep the lock for the retry, or that process could raise the fence again.
+                // Retry in this transaction: its lock on the position row keeps that process from raising the fence again.
                 append.fence = fence
                 fence = try await link.append(append, entries)
             }
