@@ -53,7 +53,7 @@ struct WALDelivery: Sendable {
     }
 
     /// Sends the message, and returns the database's response.
-    func send(to target: any ReplayTarget, for batch: ReplayBatch? = nil) async throws -> WALResponse {
+    func send(to target: any ReplayTarget, for batch: ReplayBatch?) async throws -> WALResponse {
         try WALResponse(decoding: try await target.exchange(encoded, for: batch))
     }
 }

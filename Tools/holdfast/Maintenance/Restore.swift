@@ -56,7 +56,7 @@ struct Restore: ParsableCommand {
         let state = try StoreReader.open(to).state()
         let marked = state.queues.filter(\.needsResync).map(\.region)
         let lacking =
-            try reader.superblock().hasWAL
+            state.wal != nil
             ? "not known until the regions have reported; run: holdfast replication status \(shellQuoted(to))"
             : marked.text
         try format.forObject.print([

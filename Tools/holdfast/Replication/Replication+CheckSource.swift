@@ -40,7 +40,7 @@ extension Replication {
                 guard status.state == .healthy || status.state == .recovering else {
                     throw unfit("It is \(status.state.rawValue), so the store cannot verify its database.")
                 }
-                let (wanted, applied) = (noted?.index ?? head.index, head.index - min(head.index, queue.entries))
+                let (wanted, applied) = (noted?.index ?? head.index, queue.acknowledgedIndex(head: head))
                 noted = (wal.id, wanted)
                 guard applied < wanted else {
                     return try format.forObject.print([

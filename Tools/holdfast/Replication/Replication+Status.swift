@@ -26,8 +26,7 @@ extension Replication {
             for (status, queue) in state.regions {
                 let problem = state.walProblem(of: queue, in: argument.store)
                 if let problem { notes.append("\(queue.region): \(problem.finding) \(problem.action)") }
-                // The queue holds the end of the log, so a healthy region has acknowledged everything before it.
-                let acknowledged = wal.head.map { $0.index - min($0.index, queue.entries) }
+                let acknowledged = wal.head.map(queue.acknowledgedIndex)
                 let index = wal.cursors[queue.region]?.position.index ?? (queue.needsResync ? nil : acknowledged)
                 try printer.row([
                     Field("region", queue.region), Field("role", status.role.rawValue),

@@ -14,6 +14,11 @@ struct Replication: ParsableCommand {
     )
 }
 
+extension QueueStatistics {
+    /// The last index that a healthy region has acknowledged; its queue holds all later entries of the log.
+    func acknowledgedIndex(head: WALPosition) -> UInt64 { head.index - min(head.index, entries) }
+}
+
 extension StoreState {
     /// The write-ahead log of the store at `path`; throws if it has none.
     func requireWAL(_ path: String) throws(HoldfastError) -> WALState {
