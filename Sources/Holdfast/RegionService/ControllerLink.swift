@@ -22,11 +22,8 @@ extension ControllerLink {
     }
 
     func append(_ writes: [OutstandingWrite], to regions: [RegionID]) async throws {
-        _ = try await ask(
-            ControlMessage("append", ["regions": regions], .writes(writes)),
-            expecting: "queued",
-            Bool.self
-        )
+        let request = ControlMessage("append", ["regions": regions], .writes(writes))
+        guard try await ask(request, expecting: "queued", Bool.self) else { throw RegionUnavailable.notAController }
     }
 
     /// Sends a request, and returns a member of the response.
@@ -36,9 +33,7 @@ extension ControllerLink {
         -> Value
     {
         let answer = try await ask(request)
-        guard let value = try? answer.members.required(name, type) else {
-            throw RegionUnavailable("the answer is not that of a controller: check the link's address")
-        }
+        guard let value = try? answer.members.required(name, type) else { throw RegionUnavailable.notAController }
         return value
     }
 
@@ -70,6 +65,12 @@ extension ControlTarget {
         } catch {
             return ControlMessage(error).linked
         }
+    }
+}
+
+extension RegionUnavailable {
+    fileprivate static var notAController: Self {
+        Self("the answer is not that of a controller: check the link's address")
     }
 }
 

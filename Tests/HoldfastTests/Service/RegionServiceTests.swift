@@ -134,10 +134,15 @@ import Testing
         #expect(await code { try await controller.statistics() } == .closed)
     }
 
-    @Test("a link can neither operate the store, nor take the answer of another server for a receipt") func link()
-        async throws
-    {
-        struct Stranger: ControllerLink { func send(_ message: [UInt8]) -> [UInt8] { Array("ok".utf8) } }
+    @Test(
+        "a link can neither operate the store, nor take the answer of another server for a receipt",
+        arguments: ["ok", #"ok {"queued":false}"#]
+    )
+    func link(answer: String) async throws {
+        struct Stranger: ControllerLink {
+            let answer: String
+            func send(_ message: [UInt8]) -> [UInt8] { Array(answer.utf8) }
+        }
         let (home, _, away) = services()
         for (service, message) in [
             (home, #"fail {"region":"us"}"#), (home, "\u{0}"), (away, #"lease {"region":"us"}"#),
@@ -146,7 +151,8 @@ import Testing
         }
         #expect(controller.closing == nil && controller.epoch == 1)
         try await us.take("a")
-        let misled = RegionService("us", regions: ["eu"], controller: Stranger(), outbox: us.outbox, logger: .silent)
+        let stranger = Stranger(answer: answer)
+        let misled = RegionService("us", regions: ["eu"], controller: stranger, outbox: us.outbox, logger: .silent)
         let running = Task { try await misled.run() }
         try await until { try misled.outboxFailure != nil || us.saved() == 0 }
         #expect(try us.saved() == 1)
