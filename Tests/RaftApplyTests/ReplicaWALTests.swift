@@ -25,6 +25,8 @@ import Testing
         let replicas = try await Replicas(MemoryLog())
         let controllers = replicas.replicas.map { ReplicatedController($0) }
         try await controllers[0].configure(Replicas.configuration)
+        // The replay needs the deployment on its own replica.
+        _ = try await controllers[1].machine()
         let regions = try zip(Replicas.regions, [0, 1, 1]).map { name, number in
             try WALRegion(name, at: replicas.directory.appending(name.rawValue)) {
                 await controllers[number].answer($0)
