@@ -20,6 +20,8 @@ public final class LeadKeeper: Sendable {
         var writes = 0
         /// Why the last request has failed.
         var failure: String?
+        /// How many requests in a row have had no answer in time.
+        var timeouts = 0
     }
 
     /// The region of this process.
@@ -173,9 +175,9 @@ public final class LeadKeeper: Sendable {
     private func renew(_ request: LeaseRequest, sentAt sent: Int64) async throws -> Lease? {
         defer { answers.wake(region) }
         do {
-            let answer = try await answer(to: request, within: max(1000, 8 * againMilliseconds))
+            let answer = try await answer(to: request)
             state.withLock { state in
-                (state.answer, state.failure) = (answer, nil)
+                (state.answer, state.failure, state.timeouts) = (answer, nil, 0)
                 if waitsForBacklog, answer.backlog != nil {
                     state.grant = nil
                 } else if answer.validMilliseconds > 0 {
@@ -201,8 +203,14 @@ public final class LeadKeeper: Sendable {
         }
     }
 
-    private func answer(to request: LeaseRequest, within milliseconds: Int64) async throws -> Lease {
+    /// Sends a request, with a timeout that doubles after each expiry, up to 16 seconds.
+    ///
+    /// A short timeout gets past a dead connection or replica quickly. But a cancelled request loses its name lookup and
+    /// its handshake, so a region that needs longer for those would never get an answer.
+    private func answer(to request: LeaseRequest) async throws -> Lease {
+        let milliseconds = max(1000 << min(4, state.withLock { $0.timeouts }), 8 * againMilliseconds)
         guard let answer = try await time.run(within: milliseconds, { try await self.ask(request) }) else {
+            state.withLock { $0.timeouts += 1 }
             throw RegionUnavailable("no answer in \(milliseconds) ms")
         }
         return answer

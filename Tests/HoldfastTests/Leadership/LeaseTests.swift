@@ -170,6 +170,31 @@ import Testing
         await controller.close()
     }
 
+    @Test("a region that needs more than a second for each request gets a lease") func slow() async throws {
+        let deployment = try await leased()
+        let (controller, requests) = (deployment.controller, Lock(0))
+        var configuration = controller.configuration
+        configuration.leaseMilliseconds = 10_000
+        try await controller.configure(configuration)
+        let clock = ManualTime()
+        let keeper = LeadKeeper(region: "us", time: clock, logger: .silent) { request in
+            requests.withLock { $0 += 1 }
+            try await clock.sleep(milliseconds: 1200)
+            return try await controller.lease(request)
+        }
+        let running = Task { try await keeper.run() }
+        try await until {
+            keeper.lead != nil || requests.withLock { $0 > 5 }
+        } step: {
+            // One sleeper is the request, and the other one is its timeout.
+            if clock.sleepers == 2 { clock.advanceToNextSleeper() }
+        }
+        #expect(try await keeper.write { $0 } == 1)
+        running.cancel()
+        try await running.value
+        await controller.close()
+    }
+
     @Test("a keeper confirms only while no write runs and its outbox is empty") func drained() async throws {
         let deployment = try await leased()
         let (controller, time, isEmpty, asked) = (deployment.controller, deployment.time, Lock(true), Lock(0))
