@@ -93,8 +93,8 @@ import Testing
             #expect(refused.status == 1 && !refused.talk.contains("acknowledge"), "\(limit): \(refused.talk)")
             return refused.talk
         }
-        #expect(try refusal("--entries", "0").contains("raise the limit, which allows nothing"))
-        #expect(try refusal("--bytes", "0").contains("raise the limit, which allows nothing"))
+        #expect(try refusal("--entries", "0").contains("Raise the limit, which allows nothing"))
+        #expect(try refusal("--bytes", "0").contains("Raise the limit, which allows nothing"))
         #expect(try refusal("--bytes", "10").contains("Raise the limit, or make the write smaller"))
         try store.run("region limits", "--total-bytes", "10")
         let total = try refusal()

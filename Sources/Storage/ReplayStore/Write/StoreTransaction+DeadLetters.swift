@@ -203,7 +203,7 @@ extension StoreTransaction {
             region,
             limit: limit,
             "The queue of region '\(region)' has no room for \(count) dead letters, and its oldest entries are not "
-                + "dropped for them: replay and acknowledge, or raise the limit on \(limit)."
+                + "dropped for them. Wait until the region has received its queue, or raise the limit on \(limit)."
         )
     }
 }

@@ -49,10 +49,10 @@ extension StoreTransaction {
                     region,
                     limit: "entries",
                     "The queue of region '\(region)' holds \(entries) of at most \(limit) entries, and the call's "
-                        + "\(added) do not fit. \(ErrorText.nothingQueued): "
+                        + "\(added) do not fit. \(ErrorText.nothingQueued). "
                         + (limit == 0
-                            ? "raise the limit, which allows nothing."
-                            : added > limit ? "make calls of at most \(limit) writes." : "replay and acknowledge."),
+                            ? "Raise the limit, which allows nothing."
+                            : added > limit ? "Append at most \(limit) writes at a time." : "\(Self.makeRoom)"),
                     neverFits: added > limit
                 )
             }
@@ -64,8 +64,8 @@ extension StoreTransaction {
                     region,
                     limit: "bytes",
                     "The queue of region '\(region)' holds \(stored) of at most \(limit) bytes as stored, and up to "
-                        + "\(bytes) more do not fit. \(ErrorText.nothingQueued): "
-                        + "\(bytes > limit ? Self.tooMuch(limit, added, "the limit") : "replay and acknowledge.")",
+                        + "\(bytes) more do not fit. \(ErrorText.nothingQueued). "
+                        + "\(bytes > limit ? Self.tooMuch(limit, added, "the limit") : Self.makeRoom)",
                     neverFits: bytes > limit
                 )
             }
@@ -77,8 +77,8 @@ extension StoreTransaction {
                     region,
                     limit: "age",
                     "The oldest entry for region '\(region)', position \(queue.row.headPosition), waits longer than "
-                        + "the \(limits.ageMaxMilliseconds ?? 0) ms that its limit allows. \(ErrorText.nothingQueued): "
-                        + "replay and acknowledge."
+                        + "the \(limits.ageMaxMilliseconds ?? 0) ms that its limit allows. \(ErrorText.nothingQueued). "
+                        + "\(Self.makeRoom)"
                 )
             }
             excess.before = cutoff
@@ -86,12 +86,14 @@ extension StoreTransaction {
         return excess
     }
 
+    private static let makeRoom = "Wait until the region has received its queue, or raise the limit."
+
     /// The advice for a call that does not fit even into an empty queue.
     private static func tooMuch(_ limit: UInt64, _ entries: UInt64, _ what: String) -> String {
-        if limit == 0 { return "raise \(what), which allows nothing." }
+        if limit == 0 { return "Raise \(what), which allows nothing." }
         return entries > 1
-            ? "an empty queue could not take them either. Make smaller calls, or raise \(what)."
-            : "an empty queue could not take them either. Raise \(what), or make the write smaller."
+            ? "An empty queue could not take them either. Make smaller calls, or raise \(what)."
+            : "An empty queue could not take them either. Raise \(what), or make the write smaller."
     }
 
     /// The time before which entries are too old; nil if there are none.
@@ -202,12 +204,12 @@ extension StoreTransaction {
             guard core.queues[region].map({ dropsOldest($0) }) == true, need <= allowed else {
                 // How much the region could have if all queues were empty, without the shares of the others.
                 let most = shares.allowed(region, [:])
-                let otherwise = "replay and acknowledge, or raise the total."
+                let otherwise = "Wait until the regions have received their queues, or raise the total limit."
                 throw .full(
                     region,
                     limit: "total.\(unit)",
                     "All queues together may hold \(limit) \(unit). Region '\(region)' may now have \(allowed) of "
-                        + "them, and has \(own); \(need) more do not fit. \(ErrorText.nothingQueued): "
+                        + "them, and has \(own); \(need) more do not fit. \(ErrorText.nothingQueued). "
                         + "\(need > most ? Self.tooMuch(most, entries, "the total or the region's share") : otherwise)",
                     neverFits: need > most
                 )
