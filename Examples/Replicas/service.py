@@ -49,7 +49,9 @@ def apply(request, value):
 def post(path, body="", seconds=1):
     """The answer of a replica; None after a failure, and then the next call asks the next replica."""
     replica = replicas[0]
-    request = urllib.request.Request(replica + path, body.encode(), {"Authorization": "Bearer " + os.environ["HOLDFAST_TOKEN"]})
+    request = urllib.request.Request(
+        replica + path, body.encode(), {"Authorization": "Bearer " + os.environ["HOLDFAST_TOKEN"]}
+    )
     try:
         with urllib.request.urlopen(request, timeout=seconds, context=tls) as answer:
             return json.load(answer)
@@ -80,7 +82,9 @@ def relay():
         with lock:
             rows = database.execute("SELECT * FROM holdfast_outbox ORDER BY sequence LIMIT 500").fetchall()
         # Raise the incarnation if you restore the database. Otherwise new writes count as repeated ones.
-        writes = [{"origin": region, "incarnation": 1, "sequence": s, "key": key, "value": value} for s, key, value in rows]
+        writes = [
+            {"origin": region, "incarnation": 1, "sequence": s, "key": key, "value": value} for s, key, value in rows
+        ]
         if rows and post(f"/append?{others}", json.dumps(writes), seconds=10):
             with lock, database:
                 database.execute("DELETE FROM holdfast_outbox WHERE sequence <= ?", [rows[-1][0]])
@@ -114,9 +118,6 @@ class Routes(http.server.BaseHTTPRequestHandler):
         with lock, database:
             for write in writes:
                 apply(write["key"], base64.b64decode(write["valueBase64"]))
-        self.answer(204)
-
-    def do_OPTIONS(self):
         self.answer(204)
 
 

@@ -287,15 +287,13 @@ import TextFormats
     }
 
     @Test("the error for a store in use says in words which process has it open") func owner() throws {
-        let receiver = try CommandReceiver(1...1)
-        let holder = try receiver.start("touch begun; while [ ! -e go ]; do sleep 0.01; done", [])
-        let outcome = try receiver.store.run("append", "--region", "eu", input: "")
+        let store = try ToolStore()
+        let holder = try Service(holding: store.path)
+        let outcome = try store.run("append", "--region", "eu", "--wait", "0s", input: "")
         #expect(outcome.status == 75)
         let host = try String(contentsOfFile: "/proc/sys/kernel/hostname", encoding: .utf8).dropLast()
-        #expect(outcome.talk.contains("pid \(holder.processIdentifier) on host \(host), running since 20"))
+        #expect(outcome.talk.contains("pid \(holder.processID) on host \(host), running since 20"))
         #expect(!outcome.talk.contains("boot"))
-        kill(holder.processIdentifier, SIGTERM)
-        try receiver.make("go")
-        holder.waitUntilExit()
+        #expect(try holder.close())
     }
 }

@@ -107,7 +107,7 @@ import Testing
         kill(process.processIdentifier, SIGINT)
         let output = pipe.fileHandleForReading.readDataToEndOfFile()
         process.waitUntilExit()
-        #expect(process.terminationReason == .exit && process.terminationStatus == 0)
+        #expect(process.terminationReason == .uncaughtSignal && process.terminationStatus == SIGINT)
         #expect(try JSONDecoder().decode(Summary.self, from: output).violations.isEmpty)
         #expect(try FileManager.default.contentsOfDirectory(atPath: directory.path).isEmpty)
     }

@@ -95,17 +95,10 @@ import Testing
 
     @Test("digest and diff are refused while the store is open") func inUse() throws {
         let store = try ToolStore()
-        let holder = Tool.process(["append", store.path, "--region", "eu", "--print-acks", "--batch", "1"])
-        let (input, acks) = (Pipe(), Pipe())
-        holder.standardInput = input
-        holder.standardOutput = acks
-        try holder.run()
-        input.fileHandleForWriting.write(Data(ToolStore.lines(1...1).utf8))
-        _ = acks.fileHandleForReading.availableData
+        let holder = try Service(holding: store.path)
         #expect(try store.run("digest", "--wait", "0s").status == 75)
         #expect(try Tool.run(["diff", store.path, store.path, "--wait", "0s"]).status == 75)
-        try input.fileHandleForWriting.close()
-        holder.waitUntilExit()
+        #expect(try holder.close())
         #expect(try store.run("digest").status == 0)
     }
 

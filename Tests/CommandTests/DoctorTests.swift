@@ -94,7 +94,8 @@ import Testing
         let service = try Service(directory.appending("store"))
         let store = ToolStore(directory.appending("store"), in: directory)
         #expect(try findings(store, "region sa").first?.action == "Run: holdfast region resume \(store.path) sa")
-        try FileManager.default.removeItem(atPath: store.path + "/control.sock")
+        // The service would create a deleted socket again.
+        try Data().write(to: URL(fileURLWithPath: store.path + "/control.sock"), options: .atomic)
         let refused = try store.run("region resume", "sa", "--wait", "0s", "--format", "json")
         let error = try #require(try object(refused.talk)?["error"] as? [String: Any])
         #expect(refused.status == 75)

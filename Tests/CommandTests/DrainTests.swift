@@ -42,7 +42,7 @@ import Testing
     @Test("drain takes no entry if it cannot print, and says so", arguments: ["jsonl", "json", "table"])
     func fullDevice(format: String) throws {
         let store = try store()
-        let outcome = try bash(#""$@" > /dev/full"#, store, "--format", format)
+        let outcome = try bash(#""$@" > /dev/full"#, store, "--yes", "--format", format)
         #expect(outcome.status == 74)
         #expect(outcome.talk.contains("no entry was removed") && outcome.talk.contains("2000 entries stay queued"))
         #expect(try queued(store) == Array(1...Self.entries))
@@ -77,7 +77,7 @@ import Testing
         // A shell reads a line byte by byte, and `head` as much as it gets.
         for reader in ["{ read -r line; }", "head -n 1 > /dev/null"] {
             let outcome = try bash(#""$@" | \#(reader); exit ${PIPESTATUS[0]}"#, store)
-            #expect(outcome.status == 0)
+            #expect(outcome.status == 74)
             #expect(outcome.talk.contains("\(entries) entries stay queued"), "\(reader): \(outcome.talk)")
             #expect(try queued(store) == Array(1...entries), "\(reader)")
         }

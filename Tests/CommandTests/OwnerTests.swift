@@ -65,11 +65,11 @@ struct OwnerTests {
         input.fileHandleForWriting.write(Data(ToolStore.lines(6...30).utf8))
         var told = Data()
         while told.count(where: { $0 == UInt8(ascii: "\n") }) < 25 { told += acks.fileHandleForReading.availableData }
+        kill(writer.processIdentifier, SIGKILL)
+        writer.waitUntilExit()
         let names = try FileManager.default.contentsOfDirectory(atPath: store.path)
         #expect(names.contains("journal.0"))
         #expect(try foreign() == [])
-        kill(writer.processIdentifier, SIGKILL)
-        writer.waitUntilExit()
     }
 
     @Test("a service creates a store in a directory that it may enter and not read") func unreadableParent() throws {

@@ -84,7 +84,7 @@ import Testing
 
     @Test(
         "replay --post treats any other answer as a refusal",
-        arguments: ["400", "401", "403", "404", "500", "digest"]
+        arguments: ["400", "422", "500"]
     )
     func refused(path: String) throws {
         try receiver.store.run(
@@ -104,6 +104,17 @@ import Testing
         )
         #expect(outcome.talk.contains("/\(path) answered "), "\(outcome.talk)")
         #expect(try queue() == (5, 0, true))
+    }
+
+    @Test(
+        "replay --post blames no write for the credentials or the path, and names the cause",
+        arguments: [("401", "credentials"), ("digest", "credentials"), ("404", "check its path")]
+    )
+    func misconfigured(path: String, cause: String) throws {
+        try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")
+        let outcome = try post("/\(path)", "--give-up-after", "1s")
+        #expect(outcome.status == 75 && outcome.talk.contains(cause), "\(outcome.talk)")
+        #expect(try queue() == (5, 0, false))
     }
 
     @Test("replay --post waits for as long as the region's answer asks") func retryAfter() throws {

@@ -103,17 +103,10 @@ import Testing
 
     @Test("the Prometheus metrics show whether a process has the store open") func open() throws {
         let store = try ToolStore()
-        let holder = Tool.process(["append", store.path, "--region", "eu", "--print-acks", "--batch", "1"])
-        let (input, acks) = (Pipe(), Pipe())
-        holder.standardInput = input
-        holder.standardOutput = acks
-        try holder.run()
-        try input.fileHandleForWriting.write(contentsOf: Data(ToolStore.lines(1...1).utf8))
-        _ = acks.fileHandleForReading.availableData
+        let holder = try Service(holding: store.path)
         let value = { (text: String) in text.contains("\nholdfast_store_open 1\n") }
         #expect(value(try store.run("info", "--format", "prometheus").output))
-        try input.fileHandleForWriting.close()
-        holder.waitUntilExit()
+        #expect(try holder.close())
         #expect(!value(try store.run("info", "--format", "prometheus").output))
     }
 

@@ -115,7 +115,7 @@ import Testing
         try output.fileHandleForReading.close()
         let ended = waited(process)
         #expect(ended)
-        #expect(process.terminationReason == .exit && process.terminationStatus == 0)
+        #expect(process.terminationReason == .exit && process.terminationStatus == 74)
         let queue = try receiver.store.statistics("eu")
         #expect(queue["dead"] as? Int == 0 && queue["entries"] as? Int == 20)
     }

@@ -49,30 +49,21 @@ import Testing
 
     @Test("a store that is open for writing refuses a second writer, and allows readers") func inUse() throws {
         let store = try ToolStore()
-        let holder = Tool.process(["append", store.path, "--region", "eu", "--print-acks", "--batch", "1"])
-        let input = Pipe()
-        let acks = Pipe()
-        holder.standardInput = input
-        holder.standardOutput = acks
-        try holder.run()
-        input.fileHandleForWriting.write(Data(ToolStore.lines(1...1).utf8))
-        _ = acks.fileHandleForReading.availableData
-        // The process has acknowledged a write, and keeps the store open while it waits for more.
+        try store.run("append", "--region", "eu", input: ToolStore.lines(1...1))
+        let holder = try Service(holding: store.path)
         #expect(try store.run("append", "--region", "eu", "--wait", "0s", input: ToolStore.lines(2...2)).status == 75)
         #expect(try store.run("compact", "--in-place", "--yes", "--wait", "0s").status == 75)
         #expect(try store.run("dump", "--consistent", "--wait", "0s").status == 75)
         #expect(
             try store.run("ack", "--region", "eu", "--through", "1", "--wait", "0s").talk.contains(
-                "pid \(holder.processIdentifier)"
+                "pid \(holder.processID)"
             )
         )
         #expect(try store.run("queues").status == 0)
         #expect(try store.run("records", "--format", "jsonl").lines.count == 1)
         #expect(try store.run("check").status == 0)
         #expect(try store.run("check", "--level", "full", "--wait", "0s").status == 75)
-        try input.fileHandleForWriting.close()
-        holder.waitUntilExit()
-        #expect(holder.terminationStatus == 0)
+        #expect(try holder.close())
     }
 
     @Test("with the default settings, an open store refuses a second writer, and allows readers", .defaultSettings)

@@ -5,27 +5,6 @@ import TestSupport
 import Testing
 
 @Suite("A verb that finds the store in use", .throttled) struct WaitTests {
-    /// A process that has the store open until its input ends.
-    private struct Holder {
-        let process: Program
-        private let input = Pipe()
-        private let acks = Pipe()
-
-        init(_ store: ToolStore) throws {
-            process = Tool.process(["append", store.path, "--region", "eu", "--print-acks", "--batch", "1"])
-            process.standardInput = input
-            process.standardOutput = acks
-            try process.run()
-            input.fileHandleForWriting.write(Data(ToolStore.lines(1...1).utf8))
-            _ = acks.fileHandleForReading.availableData
-        }
-
-        func end() throws {
-            try input.fileHandleForWriting.close()
-            process.waitUntilExit()
-        }
-    }
-
     @Test("many waiting verbs all get their turn") func many() throws {
         let store = try ToolStore()
         let count = 24
@@ -51,7 +30,8 @@ import Testing
     )
     func tells(verb: [String]) throws {
         let store = try ToolStore()
-        let holder = try Holder(store)
+        try store.run("append", "--region", "eu", input: ToolStore.lines(1...1))
+        let holder = try Service(holding: store.path)
         let waiting = Tool.process([verb[0], store.path] + verb[1...] + ["--wait", "5min"])
         let talk = Pipe()
         waiting.standardOutput = FileHandle.nullDevice
@@ -59,26 +39,26 @@ import Testing
         try waiting.run()
         let said = String(decoding: talk.fileHandleForReading.availableData, as: UTF8.self)
         #expect(said.contains("waiting for the store"), "\(said)")
-        #expect(said.contains("pid \(holder.process.processIdentifier)"), "\(said)")
-        try holder.end()
+        #expect(said.contains("pid \(holder.processID)"), "\(said)")
+        #expect(try holder.close())
         #expect(waiting.terminationStatus == 0)
     }
 
     @Test("a verb that may not wait is refused at once, or after its time, and names the store's owner")
     func refused() throws {
         let store = try ToolStore()
-        let holder = try Holder(store)
+        let holder = try Service(holding: store.path)
         for time in ["0s", "50ms"] {
             let outcome = try store.run("ack", "--region", "eu", "--through", "1", "--wait", time)
             #expect(outcome.status == 75)
-            #expect(outcome.talk.contains("pid \(holder.process.processIdentifier)"), "\(outcome.talk)")
+            #expect(outcome.talk.contains("pid \(holder.processID)"), "\(outcome.talk)")
         }
-        try holder.end()
+        #expect(try holder.close())
     }
 
     @Test("a signal ends a waiting verb at once", arguments: [SIGINT, SIGTERM]) func signal(number: CInt) throws {
         let store = try ToolStore()
-        let holder = try Holder(store)
+        let holder = try Service(holding: store.path)
         let waiting = Tool.process(["ack", store.path, "--region", "eu", "--through", "1", "--wait", "1h"])
         let talk = Pipe()
         waiting.standardError = talk
@@ -87,6 +67,6 @@ import Testing
         _ = talk.fileHandleForReading.availableData
         kill(waiting.processIdentifier, number)
         #expect(waiting.terminationReason == .uncaughtSignal && waiting.terminationStatus == number)
-        try holder.end()
+        #expect(try holder.close())
     }
 }

@@ -19,6 +19,12 @@ public final class Service {
     /// Starts a service that opens an existing store.
     public convenience init(opening path: String) throws { try self.init(path, "open") }
 
+    /// Starts a process that keeps an existing store open, and has no control socket.
+    public convenience init(holding path: String) throws { try self.init(path, "hold") }
+
+    /// The ID of the process.
+    public var processID: Int32 { process.processIdentifier }
+
     private init(_ path: String, _ work: String) throws {
         process = Tool.process(["serve", path, work], program: Tool.worker)
         let output = Pipe()

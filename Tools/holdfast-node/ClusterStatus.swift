@@ -86,6 +86,8 @@ struct ClusterStatus: Decodable {
     var regions: [Region]
     /// What strangers can do with the HTTP API of the replica that answers; nil if nothing.
     var exposure: String?
+    /// What is wrong with the certificates or tokens of that replica; nil if nothing.
+    var credentialsProblem: String?
 }
 
 extension ClusterStatus {

@@ -1,6 +1,8 @@
 import ArgumentParser
 
 #if Etcd
+import ToolOptions
+
 /// `holdfast-node`: runs one replica of a controller on an etcd cluster, or shows the status of all replicas.
 @main struct HoldfastNode: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
@@ -22,7 +24,11 @@ import ArgumentParser
         let words = Array(CommandLine.arguments.dropFirst())
         // The directory of a replica may have the same name as a subcommand.
         let isReplica = (try? Run.parse(words)) != nil
-        await main(isReplica ? ["run"] + words : words)
+        let arguments = isReplica ? ["run"] + words : words
+        if let command = try? parseAsRoot(arguments) {
+            do { try command.checkRepeatedOptions(in: arguments) } catch { exit(withError: error) }
+        }
+        await main(arguments)
     }
 }
 #else

@@ -45,7 +45,7 @@ extension NodeAPI {
             "lastIndex": (look?.lastIndex).json, "log": Self.log(log.place, failure), "leader": (look?.leader).json,
             "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary.rawValue).json,
             "configuration": (machine?.configuration.json).json, "replicas": members.json, "regions": regions.json,
-            "exposure": endpoint.exposure.map { .string($0) },
+            "exposure": endpoint.exposure.map { .string($0) }, "credentialsProblem": endpoint.credentials.problem?.json,
         ])
         return .object(answer)
     }

@@ -35,8 +35,12 @@ struct NodeAPI: Sendable {
         server.listens = ServiceManager.reportReady
         server.tls = { credentials.server }
         server.check = { request, channel in
-            try rules.check(request.head, isLocal: channel.localAddress?.isLoopback ?? false)
-            try credentials.tokens?.check(request)
+            // A page of another site cannot know a token. So with tokens, a proxy on this machine may use any name.
+            let tokens = credentials.tokens
+            if tokens?.knowsSender(of: request) != true {
+                try rules.check(request.head, isLocal: tokens == nil && channel.localAddress?.isLoopback ?? false)
+            }
+            try tokens?.check(request)
         }
         try await server.run()
     }

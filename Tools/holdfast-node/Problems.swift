@@ -53,6 +53,10 @@ extension ClusterStatus {
                 )
             )
         }
+        if let credentialsProblem {
+            let next = "correct the file on \(member); it is read again without a restart"
+            problems.append(Problem(text: "Replica \(member): \(credentialsProblem)", next: next))
+        }
         return problems + regionProblems(address)
     }
 

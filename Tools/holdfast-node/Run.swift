@@ -10,6 +10,7 @@ import NIOPosix
 import Platform
 import RaftApply
 import TextFormats
+import ToolOptions
 import UnixSignals
 
 /// Runs one replica with an HTTP API.
@@ -41,14 +42,6 @@ struct Run: AsyncParsableCommand {
     var listen = "127.0.0.1:7001"
     @Option(help: "The URL, or HOST:PORT, at which other replicas reach the HTTP API (default: --listen).")
     var advertise: String?
-    @Option(
-        name: .customLong("region"),
-        help: ArgumentHelp(
-            "A region and the URL to which its batches are posted; can be repeated.",
-            valueName: "name=url"
-        )
-    )
-    var sinks: [String] = []
     @Option(help: "The PEM file of the authority that signed etcd's certificates.")
     var authority: String?
     @Option(help: "The PEM file of this process's certificate for etcd.")
@@ -57,14 +50,16 @@ struct Run: AsyncParsableCommand {
     var key: String?
     @Option(help: "The etcd user; the environment variable ETCD_PASSWORD has the password.")
     var user: String?
-    @Option(help: "Publish a snapshot each time that the log has grown by this number of bytes.")
-    var snapshotEvery: UInt64 = 64 << 20
+    @Option(help: "Publish a snapshot each time that the log has grown by this size.")
+    var snapshotEvery = ByteCount(64 << 20)
     @Option(help: "A replica that is more bytes behind needs a snapshot.")
-    var retainBytes: UInt64 = 256 << 20
+    var retainBytes = ByteCount(256 << 20)
     @Option(help: "The fewest applied entries that the log keeps.")
     var retainEntries: UInt64 = 4096
-    @Option(help: "The interval in milliseconds at which the replica syncs, reports and maintains the log.")
-    var maintenance: Int64 = 1000
+    @Option(help: "The interval at which the replica syncs, reports and maintains the log; without a unit, in ms.")
+    var maintenance = NumberOrDuration<1>(milliseconds: 1000)
+    @OptionGroup(title: "The regions (each option can be repeated)")
+    var regions: RegionOptions
     @OptionGroup(title: "The HTTP API")
     var credentials: CredentialOptions
     @OptionGroup(title: "The HTTP API's clients")
@@ -72,6 +67,7 @@ struct Run: AsyncParsableCommand {
 
     func run() async throws {
         System.obeyEndingSignals()
+        FileDescriptors.raiseLimit()
         // From here on, signals are queued until the program reads them.
         let signals = await UnixSignalsSequence(trapping: .sigint, .sigterm)
         var logger = Logger(label: "holdfast-node") { NodeLog(label: $0) }
@@ -96,11 +92,17 @@ struct Run: AsyncParsableCommand {
         guard RegionID(utf8: name.utf8) != nil else {
             throw ValidationError("'\(printable(name))' is not a valid --name: use 1 to 63 of A-Z a-z 0-9 . _ -")
         }
-        let sinks = try sinks.map(Self.sink)
+        let sinks = try regions.sinks()
+        endpoint.credentials.logProblem(logger)
         // The log, short requests and the state machine share one event loop, so that an append changes no thread.
         let loop = MultiThreadedEventLoopGroup.singleton.next()
         let executor = HandedExecutor { loop.execute($0) }
-        let log = try await withTaskExecutorPreference(executor) { try EtcdLog(etcdConfiguration(), logger: logger) }
+        let log: EtcdLog
+        do {
+            log = try await withTaskExecutorPreference(executor) { try EtcdLog(etcdConfiguration(), logger: logger) }
+        } catch let error as HoldfastError where error.code == .invalidConfiguration {
+            throw ValidationError(printable(error.message))
+        }
         let ended = try await withThrowingTaskGroup(of: Bool.self) { group in
             group.addTask {
                 for await signal in signals {
@@ -126,7 +128,7 @@ struct Run: AsyncParsableCommand {
         on loop: any EventLoop,
         _ executor: any TaskExecutor,
         _ endpoint: APIEndpoint,
-        _ sinks: [(RegionID, URL)],
+        _ sinks: [RegionID: HTTPSink],
         _ logger: Logger
     ) async throws {
         let cluster = try await Self.cluster(of: log, logger)
@@ -139,9 +141,9 @@ struct Run: AsyncParsableCommand {
             options: storeOptions
         )
         let snapshots = HTTPSnapshots(directory: directory + "/snapshots", endpoint)
-        let deliveries = Deliveries(sinks.map(\.0), logger)
+        let deliveries = Deliveries(Array(sinks.keys), logger)
         let replica = Replica(stateMachine, log, transport: snapshots, options: options(logger, executor)) { replica in
-            try await Self.replay(replica, sinks, deliveries)
+            try await RegionReplays(sinks: sinks, deliveries: deliveries).run(on: replica)
         }
         let api = NodeAPI(
             replica: replica,
@@ -151,7 +153,12 @@ struct Run: AsyncParsableCommand {
             deliveries: deliveries,
             endpoint: endpoint
         )
-        let ownName = NodeName(log: log, name: name, address: endpoint.base, lookEveryMilliseconds: maintenance)
+        let ownName = NodeName(
+            log: log,
+            name: name,
+            address: endpoint.base,
+            lookEveryMilliseconds: maintenance.milliseconds
+        )
         logger.notice(
             "Ready",
             metadata: ["holdfast.http": "\(listen)", "holdfast.index": "\(stateMachine.applied.index)"]
@@ -175,36 +182,6 @@ struct Run: AsyncParsableCommand {
         await stateMachine.close()
     }
 
-    /// Sends the queues of those regions that are part of the deployment, once there is one.
-    private static func replay(
-        _ replica: Replica,
-        _ sinks: [(RegionID, URL)],
-        _ deliveries: Deliveries
-    ) async throws {
-        let controller = ReplicatedController(replica)
-        while !sinks.isEmpty, !Task.isCancelled {
-            let regions = Set(replica.stateMachine.machine?.configuration.regions ?? [])
-            let known = sinks.filter { regions.contains($0.0) }
-            guard !known.isEmpty else {
-                try await Task.sleep(for: .milliseconds(200))
-                continue
-            }
-            let others = regions.subtracting(known.map(\.0)).map(\.rawValue).sorted()
-            if !others.isEmpty {
-                replica.options.logger.warning(
-                    "Writes for these regions wait, because no --region gives their address",
-                    metadata: ["holdfast.regions": "\(others.joined(separator: ", "))"]
-                )
-            }
-            var senders: [RegionID: any ReplayTarget] = [:]
-            for (region, url) in known {
-                let sink = HTTPSink(url: url, member: replica.options.name) { replica.stateMachine.machine?.epoch ?? 0 }
-                senders[region] = deliveries.watching(sink, controller)
-            }
-            try await ReplayService(controller, sinks: senders).run()
-        }
-    }
-
     /// The identity of the log; waits until etcd answers.
     private static func cluster(of log: EtcdLog, _ logger: Logger) async throws -> [UInt8] {
         let outage = Seldom()
@@ -222,7 +199,7 @@ struct Run: AsyncParsableCommand {
     }
 
     private func etcdConfiguration() throws -> EtcdConfiguration {
-        var configuration = EtcdConfiguration(endpoints: etcd.split(separator: ",").map(String.init))
+        var configuration = EtcdConfiguration(endpoints: etcd.split(separator: ",").map(\.trimmingWhitespace))
         configuration.prefix = prefix
         if authority != nil || certificate != nil || key != nil {
             configuration.tls = EtcdConfiguration.TLS(
@@ -240,23 +217,13 @@ struct Run: AsyncParsableCommand {
 
     private func options(_ logger: Logger, _ executor: any TaskExecutor) -> ReplicaOptions {
         var options = ReplicaOptions(name: name)
-        options.snapshotEveryBytes = snapshotEvery
-        options.logRetainedBytes = retainBytes
+        options.snapshotEveryBytes = snapshotEvery.bytes
+        options.logRetainedBytes = retainBytes.bytes
         options.logRetainedEntries = retainEntries
-        options.maintenanceMilliseconds = maintenance
+        options.maintenanceMilliseconds = maintenance.milliseconds
         options.logger = logger
         options.executor = executor
         return options
-    }
-
-    private static func sink(_ text: String) throws -> (RegionID, URL) {
-        let parts = text.split(separator: "=", maxSplits: 1)
-        guard parts.count == 2, let name = RegionID(utf8: parts[0].utf8), let url = URL(string: String(parts[1]))
-        else { throw ValidationError("'\(text)' is not NAME=URL, such as eu=http://127.0.0.1:9001/writes.") }
-        if let fault = url.postFault {
-            throw ValidationError("Region '\(name)' cannot be sent to at '\(url.shown)': \(fault).")
-        }
-        return (name, url)
     }
 }
 #endif

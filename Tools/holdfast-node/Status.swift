@@ -32,9 +32,9 @@ struct Status: AsyncParsableCommand {
     private static let answerMilliseconds: Int64 = 15_000
 
     func run() async throws {
-        let base = node.contains("://") ? node : "http://\(node)"
-        let address = base.withoutFinalSlashes
-        guard let url = URL(string: address + "/status"), url.postFault == nil else {
+        let node = node.trimmingWhitespace
+        let address = (node.contains("://") ? node : "http://\(node)").withoutFinalSlashes
+        guard let url = try? HTTPAddress(address + "/status").url, url.fragment() == nil else {
             throw ValidationError("'\(printable(node))' is not an address such as http://10.0.0.1:7001.")
         }
         let answer = try await ask(url, address)

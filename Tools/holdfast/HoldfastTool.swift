@@ -1,5 +1,6 @@
 import ArgumentParser
 import Platform
+import ToolOptions
 
 @main struct HoldfastTool: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
@@ -48,7 +49,8 @@ import Platform
         let arguments = Array(CommandLine.arguments.dropFirst())
         do {
             try VerbCheck.run(arguments)
-            var command = try parseAsRoot(arguments)
+            var command = try parse(commandLine: arguments)
+            if let report = (command as? any Interruptible)?.afterInterruption { await Interruption.report(report) }
             if var command = command as? any AsyncParsableCommand {
                 try await command.run()
             } else {
@@ -56,6 +58,16 @@ import Platform
             }
         } catch {
             end(with: error)
+        }
+    }
+
+    private static func parse(commandLine arguments: [String]) throws -> any ParsableCommand {
+        do {
+            let command = try parseAsRoot(arguments)
+            try command.checkRepeatedOptions(in: arguments)
+            return command
+        } catch  where verb == "append" && exitCode(for: error) != .success {
+            throw Append.savingInput(after: error, arguments)
         }
     }
 }

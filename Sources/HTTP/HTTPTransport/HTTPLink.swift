@@ -12,6 +12,7 @@ public final class HTTPLink: ControllerLink {
 
     private let urls: [URL]
     private let headers: [String: String]
+    private let tls: HTTPClientTLS
     /// The index of the address for the next message.
     private let current = Lock(0)
 
@@ -20,7 +21,14 @@ public final class HTTPLink: ControllerLink {
     /// - Parameters:
     ///   - urls: The address of the route, or those of all replicas. After a failure, the next message takes the next one.
     ///   - headers: More headers, such as `Authorization`; they are never logged.
-    public init(urls: [URL], headers: [String: String] = [:]) { (self.urls, self.headers) = (urls, headers) }
+    public convenience init(urls: [URL], headers: [String: String] = [:]) {
+        self.init(urls: urls, headers: headers, tls: HTTPClientTLS())
+    }
+
+    /// Creates a link with a private certificate authority or a client certificate.
+    public init(urls: [URL], headers: [String: String] = [:], tls: HTTPClientTLS) {
+        (self.urls, self.headers, self.tls) = (urls, headers, tls)
+    }
 
     /// Posts a message, and returns the body of the answer.
     ///
@@ -37,7 +45,7 @@ public final class HTTPLink: ControllerLink {
     }
 
     private func post(_ message: [UInt8], to url: URL) async throws -> [UInt8] {
-        var request = try CurlRequest("POST", url, type: "text/plain", headers, body: message)
+        var request = try CurlRequest("POST", url, type: "text/plain", headers, tls, body: message)
         request.silenceSecondsMax = Self.silenceSecondsMax
         let answer: CurlAnswer
         do {

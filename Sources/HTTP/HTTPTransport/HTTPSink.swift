@@ -32,18 +32,22 @@ package import TextFormats
 /// |---|---|
 /// | 2xx | the region has stored every entry durably: it must not answer 2xx earlier |
 /// | 408, 421, 425, 429, 499, 502–504, 507, 509, 520–530, 598, 599, none | it is sent again, after `Retry-After` |
+/// | 401–407, 410, 411, 414, 415, 417, 426, 431, 494–497, 501, 505, 511 | the same; the error names the cause |
 /// | 3xx | the redirect is not followed: the replay is paused, and the reason names the other address |
 /// | any other | the region refuses the batch |
 ///
 /// The second row is what load balancers, gateways and content delivery networks answer while the servers behind them
-/// are away. An overloaded region should answer 429, or add `Retry-After`: then it gets less at once.
+/// are away. An overloaded region should answer 429, or add `Retry-After`: then it gets less at once. The third row is
+/// about the credentials, a proxy, the path or the headers, and so about no particular write. Refuse a write with 400, 409
+/// or 422.
 ///
 /// If no connection comes about within ten seconds, the region is unreachable, and keeps its rate.
 ///
 /// ## Probes
 ///
-/// While the region is silent, the service sends it `OPTIONS` requests to the same address, with the same headers and no
-/// body. Every answer of the region's server counts as a heartbeat, whatever its status.
+/// While the region is silent, the service sends it empty batches: a `POST` with the same headers, `Holdfast-Probe: 1`
+/// and no body. That takes the same route through proxies as a write does. Answer it with 2xx, and change nothing. An
+/// error such as 400 or 500 counts as a heartbeat too, unless it is a redirect, that of a gateway, or in the third row.
 ///
 /// At most 64 KiB of an answer are read, for at most five seconds: only the status matters. Cookies, caches and stored
 /// passwords are never used. The proxies are those of the environment, as for `curl`: `http_proxy`, `https_proxy`,
@@ -52,7 +56,7 @@ public struct HTTPSink: ReplayTarget {
     private static let probeSecondsMax: UInt64 = 10
 
     /// Where batches are posted: an `http` or `https` address.
-    public var url: URL
+    public var url: URL { didSet { givenURL = nil } }
     /// More headers, such as `Authorization`; they are never logged.
     ///
     /// `Content-Length`, `Holdfast-Attempt`, and `Holdfast-Epoch` and `Holdfast-Member` if they are known, always have
@@ -62,8 +66,14 @@ public struct HTTPSink: ReplayTarget {
     public var member: String?
     /// Returns the value of `Holdfast-Epoch` for each batch.
     public var epoch: @Sendable () -> UInt64?
+    /// The certificate authority and the client certificate for an `https` address.
+    public var tls = HTTPClientTLS()
     /// The encoding of the values.
     package var values = ValueForm.base64
+    /// A file with headers that replace or add to ``headers``; it is read for each request.
+    package var headersPath: String?
+    /// The text of ``url`` as the user gave it.
+    private var givenURL: String?
 
     /// Creates a sink.
     ///
@@ -82,6 +92,25 @@ public struct HTTPSink: ReplayTarget {
         self.headers = headers
         self.member = member
         self.epoch = epoch
+    }
+
+    /// Creates a sink with a private certificate authority or a client certificate.
+    ///
+    /// The other parameters are those of ``init(url:headers:member:epoch:)``.
+    public init(
+        url: URL,
+        headers: [String: String] = [:],
+        tls: HTTPClientTLS,
+        member: String? = nil,
+        epoch: @escaping @Sendable () -> UInt64? = { nil }
+    ) {
+        self.init(url: url, headers: headers, member: member, epoch: epoch)
+        self.tls = tls
+    }
+
+    package init(_ address: HTTPAddress) {
+        self.init(url: address.url)
+        givenURL = address.text
     }
 
     /// The closure that posts a batch, as ``send(_:)`` does.
@@ -107,36 +136,88 @@ public struct HTTPSink: ReplayTarget {
         return Array(answer.text().utf8)
     }
 
-    /// Asks whether the region's server is there; returns once it has answered.
+    /// Posts an empty batch, and returns once the region's service has answered.
     ///
-    /// - Throws: ``RegionUnavailable`` if there is no answer, or only one of a proxy whose server is away.
+    /// - Throws: ``RegionUnavailable`` if there is no answer, or only one that a proxy can give without the service.
     public func probe() async throws {
-        var request = try request("OPTIONS", nil, body: nil)
-        request.silenceSecondsMax = Self.probeSecondsMax
-        let answer = try await answer(to: request)
-        guard !Self.isFromProxy(answer.status) else {
-            throw RegionUnavailable("\(url.shown) answered \(answer.status)")
+        let result = try await probe(by: "POST")
+        let failure: RegionUnavailable
+        switch result {
+        case .success(let answer):
+            guard answer.isGatewayError || answer.configurationError != nil || (300..<400).contains(answer.status)
+            else { return }
+            failure = RegionUnavailable("\(url.shown) answered \(answer.status)")
+            guard answer.status == 502 else { throw failure }
+        case .failure(let error):
+            failure = RegionUnavailable(error, from: url)
+            guard error.isUnanswered else { throw failure }
         }
+        guard try await answersOtherMethods(isBehindProxy: (try? result.get()) != nil) else { throw failure }
+    }
+
+    /// Whether the service is running although it has closed the connection of an empty batch.
+    ///
+    /// A receiver that was written for probes by `OPTIONS` can fail in that way. Proxies often answer `OPTIONS`
+    /// themselves, by refusing it or for CORS. So behind a proxy, `GET` must get through too.
+    private func answersOtherMethods(isBehindProxy: Bool) async throws -> Bool {
+        for method in isBehindProxy ? ["GET", "OPTIONS"] : ["OPTIONS"] {
+            guard let status = try? await probe(by: method).get().status else { return false }
+            guard !isBehindProxy || (200..<300).contains(status) || [404, 501].contains(status) else { return false }
+        }
+        return true
+    }
+
+    private func probe(by method: String) async throws -> Result<CurlAnswer, CurlError> {
+        var request = try request(method, nil, isProbe: true, body: method == "POST" ? [] : nil)
+        request.silenceSecondsMax = Self.probeSecondsMax
+        do throws(CurlError) {
+            return .success(try await CurlClient.send(request))
+        } catch {
+            try Task.checkCancellation()
+            return .failure(error)
+        }
+    }
+
+    /// ``headers``, with those of the file at ``headersPath``.
+    package func readHeaders() throws(TextFile.Fault) -> [String: String] {
+        guard let headersPath else { return headers }
+        let name = "'\(printable(headersPath))'"
+        let read = try HTTPHeader.parse(try TextFile(reading: headersPath), from: name)
+        // A file that is being rewritten is empty for a moment.
+        guard !read.isEmpty else { throw TextFile.Fault("The file \(name) has no header") }
+        var all = headers
+        for (name, value) in read { all[all.name(name)] = value }
+        return all
     }
 
     /// Whether the sink itself sets a header, and so ignores the value in ``headers``.
     package func sets(_ header: String) -> Bool {
         switch header.lowercased() {
-        case "content-length", "holdfast-attempt": true
+        case "content-length", "holdfast-attempt", "holdfast-probe": true
         case "holdfast-epoch": epoch() != nil
         case "holdfast-member": member != nil
         default: false
         }
     }
 
-    private func request(_ method: String, _ batch: ReplayBatch?, type: String = "application/jsonl", body: [UInt8]?)
+    private func request(
+        _ method: String,
+        _ batch: ReplayBatch?,
+        type: String = "application/jsonl",
+        isProbe: Bool = false,
+        body: [UInt8]?
+    )
         throws -> CurlRequest
     {
-        var all = headers.filter { !sets($0.key) }
+        var all: [String: String]
+        do throws(TextFile.Fault) { all = try readHeaders().filter { !sets($0.key) } } catch {
+            throw RegionUnavailable(error)
+        }
+        if isProbe { all["Holdfast-Probe"] = "1" }
         if let batch { all["Holdfast-Attempt"] = "\(batch.attempt)" }
         if let epoch = epoch() { all["Holdfast-Epoch"] = "\(epoch)" }
         if let member { all["Holdfast-Member"] = member }
-        return try CurlRequest(method, url, type: type, all, body: body)
+        return try CurlRequest(method, url, as: givenURL, type: type, all, tls, body: body)
     }
 
     private func answer(to request: CurlRequest) async throws -> CurlAnswer {
@@ -160,31 +241,16 @@ public struct HTTPSink: ReplayTarget {
                 "\(what), a redirect" + (other.map { " to \($0)" } ?? "")
                     + ". Nothing was delivered, and nothing was sent there. Post to the address that takes the writes."
             )
-        case let status where Self.isFault(status):
+        case let status where answer.isTemporaryError:
             // 429 is a request for a wait, also without its length.
             let wait = answer.retryAfterMilliseconds ?? (status == 429 ? 0 : nil)
             throw RegionUnavailable(what + said, retryAfterMilliseconds: wait)
-        default: throw Refused(description: what + said)
-        }
-    }
-
-    /// Whether an answer says that the region cannot take any batch now, and nothing about this one.
-    ///
-    /// 408: the request came too slowly. 425: it came too early. 429: too many came. 507: the disk is full. 509: the
-    /// volume of the contract is used up.
-    private static func isFault(_ status: Int) -> Bool {
-        isFromProxy(status) || [408, 425, 429, 507, 509].contains(status)
-    }
-
-    /// Whether a load balancer, a gateway or a content delivery network gives this answer when the server behind it is
-    /// away.
-    ///
-    /// 421: the connection leads to another server. 499, 598 and 599: the proxy has given up. 502 to 504: nearly all.
-    /// 520 to 530: Cloudflare, and some others.
-    private static func isFromProxy(_ status: Int) -> Bool {
-        switch status {
-        case 421, 499, 502...504, 520...530, 598, 599: true
-        default: false
+        default:
+            guard let cause = answer.configurationError else { throw Refused(description: what + said) }
+            let quoted = answer.excerpt.isEmpty ? "" : ". It said\(said)"
+            var error = RegionUnavailable("\(what). \(cause)\(quoted)", isUnreachable: true)
+            error.retryAfterMilliseconds = answer.retryAfterMilliseconds
+            throw error
         }
     }
 

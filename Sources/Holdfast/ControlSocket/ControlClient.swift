@@ -22,18 +22,55 @@ package final class ControlClient: Sendable {
     ///
     /// `store`: Returns the store that the service must have open.
     /// `milliseconds`: How long the service may take to answer.
+    /// `isOperator`: Whether to use one of the connections that are reserved for operators if all others are busy.
     ///
     /// - Throws: `closed` or `overloaded` if another attempt can succeed, and `inUse` if the service does not answer.
-    package init?(in directory: String, within milliseconds: Int64, store: () throws(HoldfastError) -> StoreID)
-        throws(HoldfastError)
-    {
+    package convenience init?(
+        in directory: String,
+        within milliseconds: Int64,
+        isOperator: Bool = false,
+        store: () throws(HoldfastError) -> StoreID
+    ) throws(HoldfastError) {
+        let greeting: (socket: UnixSocket, answer: ControlMessage)?
+        do throws(HoldfastError) {
+            greeting = try Self.greet(directory, within: milliseconds, usesReserve: false, store)
+        } catch {
+            // The first attempt is a plain one, because earlier releases refuse the member "operator".
+            guard error.code == .overloaded, isOperator,
+                let reserved = try? Self.greet(directory, within: milliseconds, usesReserve: true, store)
+            else { throw error }
+            greeting = reserved
+        }
+        guard let greeting else { return nil }
+        try self.init(greeting.socket, greeting.answer)
+    }
+
+    private init(_ socket: UnixSocket, _ answer: ControlMessage) throws(HoldfastError) {
+        let (isReplica, now) = try answer.read { (members) throws(JSONError) in
+            (try members.required("replica", Bool.self), try members.required("nowMs", Timestamp.self))
+        }
+        (self.socket, self.isReplica) = (socket, isReplica)
+        zero = Lock(now.advanced(by: -System.elapsedMilliseconds))
+    }
+
+    /// Connects and sends `hello`; returns the connection and the answer, or nil if no process listens.
+    private static func greet(
+        _ directory: String,
+        within milliseconds: Int64,
+        usesReserve: Bool,
+        _ store: () throws(HoldfastError) -> StoreID
+    ) throws(HoldfastError) -> (UnixSocket, ControlMessage)? {
+        let socket: UnixSocket
         do throws(SystemError) {
             socket = try UnixSocket(connectingTo: directory + "/" + DataFile.socketName)
         } catch {
             guard error.number == EAGAIN else { return nil }
             throw HoldfastError(code: .overloaded, message: "Too many clients wait for the service. Try again later.")
         }
-        let hello = ControlMessage("hello", ["version": ControlMessage.version, "store": try store().description])
+        let hello = ControlMessage(
+            "hello",
+            ["version": ControlMessage.version, "store": try store().description, "operator": usesReserve ? true : nil]
+        )
         guard let answer = try Self.exchange(hello, socket, within: milliseconds, { _ in }) else {
             guard !socket.wait(until: .readable, milliseconds: 0) else { throw .serviceEnds }
             throw HoldfastError(
@@ -43,11 +80,7 @@ package final class ControlClient: Sendable {
                     + "\(milliseconds) ms. Nothing was changed. Check whether it is stopped or hangs."
             )
         }
-        let (isReplica, now) = try answer.read { (members) throws(JSONError) in
-            (try members.required("replica", Bool.self), try members.required("nowMs", Timestamp.self))
-        }
-        self.isReplica = isReplica
-        zero = Lock(now.advanced(by: -System.elapsedMilliseconds))
+        return (socket, answer)
     }
 
     /// The service's time.

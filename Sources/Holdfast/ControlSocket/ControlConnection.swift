@@ -1,5 +1,6 @@
 internal import Platform
 internal import ReplayStore
+internal import TextFormats
 
 /// One client of a ``ControlServer``.
 final class ControlConnection: Sendable {
@@ -12,7 +13,7 @@ final class ControlConnection: Sendable {
     private let session: ControlSession
     private let clients: ControlServer.Clients
     private let loop: SocketLoop
-    private let state = Lock<(waitsSince: Int64?, isDismissed: Bool)>((nil, false))
+    private let state = Lock<(waitsSince: Int64?, isDismissed: Bool, isInReserve: Bool)>((nil, false, false))
 
     init(_ socket: UnixSocket, _ session: ControlSession, _ clients: ControlServer.Clients, _ loop: SocketLoop) {
         (self.socket, self.session, self.clients, self.loop) = (socket, session, clients, loop)
@@ -29,11 +30,18 @@ final class ControlConnection: Sendable {
 
     private var isDismissed: Bool { state.withLock { $0.isDismissed } }
 
+    /// Whether the connection is beyond the usual limit, so that it is served only if its `hello` is an operator's.
+    var isInReserve: Bool { state.withLock { $0.isInReserve } }
+
+    func putInReserve() { state.withLock { $0.isInReserve = true } }
+
     /// Tells a client that there is no room for it.
-    func refuse() {
-        let most = ControlServer.Clients.connectionsMax
-        end(HoldfastError(code: .overloaded, message: "The service has \(most) busy connections. Try again later."))
-    }
+    func refuse() { end(Self.noRoom) }
+
+    private static let noRoom = HoldfastError(
+        code: .overloaded,
+        message: "The service has \(ControlServer.Clients.connectionsMax) busy connections. Try again later."
+    )
 
     /// Answers requests until the client or the server ends the connection.
     func serve() async {
@@ -127,6 +135,7 @@ final class ControlConnection: Sendable {
         do throws(HoldfastError) {
             let request = try ControlMessage(decoding: bytes)
             guard isGreeted || request.kind == "hello" else { throw .malformed("the first one must be 'hello'") }
+            if !isGreeted, isInReserve, (try? request.members.optional("operator")) != true { throw Self.noRoom }
             return (try await session.answer(request, tell: { self.tell($0) }).encoded(), true)
         } catch {
             // Only the end of the server cancels a request.

@@ -9,6 +9,8 @@ package final class ControlServer: Sendable {
     /// The connections, and the memory of their requests.
     final class Clients: Sendable {
         static let connectionsMax = 64
+        /// The further connections that only operators get, so that busy clients cannot lock the tool out.
+        static let operatorsMax = 8
         /// The most bytes of all requests that are larger than ``ControlConnection/smallBytes``.
         static let bytesMax = 2 * ControlMessage.bytesMax
         /// How long a client must have been silent before a new one can take its place, in milliseconds.
@@ -23,11 +25,14 @@ package final class ControlServer: Sendable {
             state.withLock { state in
                 if state.all.count >= Self.connectionsMax {
                     let since = state.all.map { $0.silentSince ?? .max }
-                    guard let first = since.min(), first <= System.elapsedMilliseconds - Self.silentMilliseconds,
+                    if let first = since.min(), first <= System.elapsedMilliseconds - Self.silentMilliseconds,
                         let place = since.firstIndex(of: first)
-                    else { return false }
-                    state.all.remove(at: place).dismiss()
+                    {
+                        state.all.remove(at: place).dismiss()
+                    }
                 }
+                guard state.all.count < Self.connectionsMax + Self.operatorsMax else { return false }
+                if state.all.count(where: { !$0.isInReserve }) >= Self.connectionsMax { connection.putInReserve() }
                 if state.isEnding { connection.dismiss() }
                 state.all.append(connection)
                 return true
@@ -53,10 +58,10 @@ package final class ControlServer: Sendable {
         }
     }
 
-    private let path: String
-    private let identity: FileIdentity
-    /// Nil after ``stop()``, so that the descriptor is closed with the thread.
-    private let listener: Lock<UnixSocket?>
+    /// The file descriptors that clients leave to the rest of the process.
+    private static let descriptorsReserved = 16
+
+    private let listener: ControlListener
     private let clients: Clients
     private let task: Task<Void, Never>
     private let process = System.processID
@@ -73,7 +78,7 @@ package final class ControlServer: Sendable {
         _ target: @escaping @Sendable () -> (any ControlTarget)?
     ) -> ControlServer? {
         do throws(SystemError) {
-            return try ControlServer(FileSystem.realPath(directory) + "/" + DataFile.socketName, data, target)
+            return try ControlServer(ControlListener(in: directory, beside: data, logger), target)
         } catch {
             logger.warning(
                 "The store has no control socket, so the tool cannot change it while it is open",
@@ -83,15 +88,12 @@ package final class ControlServer: Sendable {
         }
     }
 
-    private init(_ path: String, _ data: String, _ target: @escaping @Sendable () -> (any ControlTarget)?)
+    private init(_ listener: ControlListener, _ target: @escaping @Sendable () -> (any ControlTarget)?)
         throws(SystemError)
     {
-        // A killed process has left its socket.
-        if FileSystem.isSocket(path) { try FileSystem.remove(path) }
-        let (socket, clients) = (try UnixSocket(listeningAt: path, beside: data), Clients())
-        (self.path, self.clients, listener) = (path, clients, Lock(socket))
-        identity = try FileSystem.identity(of: path)
-        task = try SocketLoop.run(name: "holdfast-socket") { await Self.accept(socket, clients, on: $0, target) }
+        let clients = Clients()
+        (self.listener, self.clients) = (listener, clients)
+        task = try SocketLoop.run(name: "holdfast-socket") { await Self.accept(listener, clients, on: $0, target) }
     }
 
     deinit { stop() }
@@ -104,25 +106,31 @@ package final class ControlServer: Sendable {
 
     /// Removes the socket, and lets the connections end.
     func stop() {
-        // In the child of a fork, all of this belongs to the parent.
-        guard process == System.processID, let socket = listener.withLock({ $0.take() }) else { return }
-        if !FileSystem.hasLeft(path, identity) { try? FileSystem.remove(path) }
+        guard let socket = listener.remove() else { return }
         clients.end()
         socket.endInput()
         task.cancel()
     }
 
     private static func accept(
-        _ listener: UnixSocket,
+        _ listener: ControlListener,
         _ clients: Clients,
         on loop: SocketLoop,
         _ target: @escaping @Sendable () -> (any ControlTarget)?
     ) async {
         await withDiscardingTaskGroup { group in
-            while !clients.isEnding {
-                _ = await loop.wait(for: listener, until: .readable, milliseconds: nil)
+            while !clients.isEnding, let listening = listener.socket {
+                guard await loop.wait(for: listening, until: .readable, milliseconds: 1000) else {
+                    if listener.isMissing, let store = target()?.store { listener.restore(for: store) }
+                    continue
+                }
+                guard FileDescriptors.hasSpare(reserving: descriptorsReserved) else {
+                    // The client waits until another one has left.
+                    try? await Task.sleep(for: .milliseconds(100))
+                    continue
+                }
                 do throws(SystemError) {
-                    guard let socket = try listener.accept() else { continue }
+                    guard let socket = try listening.accept() else { continue }
                     let caller = "a client of the control socket" + (socket.peer.map { " (pid \($0))" } ?? "")
                     let connection = ControlConnection(socket, ControlSession(by: caller, target), clients, loop)
                     guard clients.admit(connection) else {
@@ -131,7 +139,7 @@ package final class ControlServer: Sendable {
                     }
                     group.addTask { await connection.serve() }
                 } catch {
-                    // The process has no free descriptor. The client waits until there is one.
+                    // The system has no free descriptor or memory. The client waits until it has.
                     try? await Task.sleep(for: .milliseconds(100))
                 }
             }

@@ -13,7 +13,7 @@ package final class ControlSession: Sendable {
     ///
     /// Any other one is refused: a misspelled or newer condition must not be ignored.
     package static let kinds: [String: [String]] = [
-        "hello": ["version", "store"], "look": [], "health": [], "accept-clock": [],
+        "hello": ["version", "store", "operator"], "look": [], "health": [], "accept-clock": [],
         "append": ["regions", "epoch", "waitMs"], "batch": ["region", "entries", "bytes", "waitMs", "interrupt"],
         "ack": ["region", "through", "batch", "epoch"], "take": ["region", "queue", "through"],
         "heartbeat": ["region"], "fail": ["region", "to", "force", "epoch", "primaryIsOff", "progress"],

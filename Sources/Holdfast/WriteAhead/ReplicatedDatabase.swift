@@ -143,7 +143,9 @@ public final class ReplicatedDatabase: Sendable {
     /// - Throws: The errors of the connection, and ``HoldfastError`` for a malformed message or a write that failed. Nothing
     ///   has changed then. Respond with status 500 and the error's text, which the store shows to operators.
     public func receive(_ message: some Sequence<UInt8>) async throws -> [UInt8] {
-        try await connection.receive(try WALDelivery(decoding: Array(message))).encoded
+        let message = Array(message)
+        // `HTTPSink` probes a region with an empty body.
+        return message.isEmpty ? [] : try await connection.receive(try WALDelivery(decoding: message)).encoded
     }
 
     /// Answers a message that the ``ControllerLink`` of another region has sent: see ``RegionService/answer(_:)``.

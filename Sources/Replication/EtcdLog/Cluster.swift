@@ -29,11 +29,10 @@ final class Cluster: Sendable {
 
     init(_ configuration: EtcdConfiguration, _ logging: EtcdLogging) throws(HoldfastError) {
         try configuration.check()
-        let security = try configuration.security()
         let loop = MultiThreadedEventLoopGroup.currentEventLoop ?? MultiThreadedEventLoopGroup.singleton.next()
-        let serverName = configuration.tls?.serverName
+        let tls = configuration.tls
         let connect = { @Sendable (endpoint: Endpoint) in
-            Connection(endpoint, security: security, serverName: serverName, on: loop)
+            Connection(endpoint, tls: tls, on: loop)
         }
         var configured: [Connection] = []
         for text in configuration.endpoints {

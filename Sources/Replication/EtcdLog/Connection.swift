@@ -34,20 +34,13 @@ final class Connection: Sendable {
     private static let answerBytesMax = 64 << 20
 
     let endpoint: Endpoint
-    private let security: HTTP2ClientTransport.Posix.TransportSecurity
-    private let serverName: String?
+    private let tls: EtcdConfiguration.TLS?
     private let loop: any EventLoop
     private let state = Mutex(State())
 
-    init(
-        _ endpoint: Endpoint,
-        security: HTTP2ClientTransport.Posix.TransportSecurity,
-        serverName: String?,
-        on loop: any EventLoop
-    ) {
+    init(_ endpoint: Endpoint, tls: EtcdConfiguration.TLS?, on loop: any EventLoop) {
         self.endpoint = endpoint
-        self.security = security
-        self.serverName = serverName
+        self.tls = tls
         self.loop = loop
     }
 
@@ -185,14 +178,14 @@ final class Connection: Sendable {
             }
         return try HTTP2ClientTransport.Posix(
             target: target,
-            transportSecurity: security,
+            transportSecurity: try tls?.security() ?? .plaintext,
             config: .defaults { config in
                 // Proposals share entries, so few messages are sent at a time, and each would wait for 0.1 ms.
                 config.connection.flushCoalescing = nil
                 // Connect within a second to a member that comes back. The library's default of up to 2 minutes is meant
                 // for distant servers.
                 (config.backoff.initial, config.backoff.max) = (.milliseconds(50), .milliseconds(400))
-                config.http2.authority = serverName
+                config.http2.authority = tls?.serverName
                 config.channelDebuggingCallbacks.onCreateTCPConnection = SocketSetup().prepare
             },
             eventLoopGroup: loop

@@ -1,9 +1,11 @@
 #if Etcd
 internal import GRPCNIOTransportHTTP2Posix
+private import NIOSSL
 internal import ReplayStore
+private import TextFormats
 
 extension EtcdConfiguration {
-    /// Throws `invalidConfiguration` if a value is outside its limits.
+    /// Throws `invalidConfiguration` if a value is outside its limits, or a file cannot be used.
     func check() throws(HoldfastError) {
         guard (1...64).contains(endpoints.count) else {
             throw .invalid(field: "endpoints", "There are \(endpoints.count) endpoints; give 1 to 64.")
@@ -26,29 +28,35 @@ extension EtcdConfiguration {
         guard (tls?.certificatePath == nil) == (tls?.privateKeyPath == nil) else {
             throw .invalid(field: "tls", "A certificate and its private key go together; give both or neither.")
         }
-    }
-
-    /// The TLS settings of the connections; throws if the files cannot be used.
-    ///
-    /// The files are checked here because the library would report a bad file only at the first call.
-    func security() throws(HoldfastError) -> HTTP2ClientTransport.Posix.TransportSecurity {
-        guard let tls else { return .plaintext }
-        var configuration = HTTP2ClientTransport.Posix.TransportSecurity.TLS.defaults
-        if let path = tls.authorityPath { configuration.trustRoots = .certificates([.file(path: path, format: .pem)]) }
-        if let certificate = tls.certificatePath, let key = tls.privateKeyPath {
-            configuration.certificateChain = [.file(path: certificate, format: .pem)]
-            configuration.privateKey = .file(path: key, format: .pem)
-        }
-        let security = HTTP2ClientTransport.Posix.TransportSecurity.tls(configuration)
+        // The library would report a bad file only at the first call.
+        guard let tls else { return }
         do {
             _ = try HTTP2ClientTransport.Posix(
                 target: .ipv4(address: "127.0.0.1", port: 2379),
-                transportSecurity: security
+                transportSecurity: try tls.security()
             )
         } catch {
             throw .invalid(field: "tls", "The TLS files cannot be used: \(error). Check their paths and contents.")
         }
-        return security
+    }
+}
+
+extension EtcdConfiguration.TLS {
+    /// Reads the files, for a new connection.
+    func security() throws -> HTTP2ClientTransport.Posix.TransportSecurity {
+        var configuration = HTTP2ClientTransport.Posix.TransportSecurity.TLS.defaults
+        if let authorityPath { configuration.trustRoots = .certificates(try Self.certificates(authorityPath)) }
+        if let certificatePath, let privateKeyPath {
+            configuration.certificateChain = try Self.certificates(certificatePath)
+            configuration.privateKey = .bytes(try TextFile(reading: privateKeyPath).pem, format: .pem)
+        }
+        return .tls(configuration)
+    }
+
+    private static func certificates(_ path: String) throws -> [TLSConfig.CertificateSource] {
+        try NIOSSLCertificate.fromPEMBytes(TextFile(reading: path).pem).map {
+            .bytes(try $0.toDERBytes(), format: .der)
+        }
     }
 }
 #endif

@@ -158,7 +158,7 @@ extension HoldfastError {
             reason = .readOnly
         case 2, 20: self.init(code: .notFound, message: "There is no such file or directory.")
         case 28, 122:
-            self.init(code: .full, message: "The disk is full. Free space on it, or replay and acknowledge.")
+            self.init(code: .full, message: "The disk is full. Free space on it, or deliver the queued writes.")
             field = "disk"
         case 27:
             self.init(

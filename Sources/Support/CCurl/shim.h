@@ -6,6 +6,7 @@
 
 typedef struct CurlEasy CurlEasy;
 typedef struct CurlMulti CurlMulti;
+typedef struct CurlShare CurlShare;
 typedef struct CurlList CurlList;
 typedef struct {
     int kind;
@@ -19,6 +20,7 @@ typedef size_t (*CurlReceiver)(const uint8_t *bytes, size_t size, size_t count, 
 
 #define CURL_GLOBAL_DEFAULT 3L
 #define CURL_ERROR_SIZE 256
+#define CURLE_GOT_NOTHING 52
 #define CURLMOPT_MAXCONNECTS 6
 #define CURLINFO_RESPONSE_CODE 0x200002
 #define CURLINFO_SIZE_UPLOAD_T 0x600007
@@ -32,11 +34,22 @@ typedef size_t (*CurlReceiver)(const uint8_t *bytes, size_t size, size_t count, 
 #define CURLOPT_ERRORBUFFER 10010
 #define CURLOPT_USERAGENT 10018
 #define CURLOPT_HTTPHEADER 10023
+#define CURLOPT_KEYPASSWD 10026
 #define CURLOPT_HEADERDATA 10029
 #define CURLOPT_CUSTOMREQUEST 10036
+#define CURLOPT_CAINFO 10065
+#define CURLOPT_CAPATH 10097
+#define CURLOPT_SHARE 10100
 #define CURLOPT_COPYPOSTFIELDS 10165
 #define CURLOPT_WRITEFUNCTION 20011
 #define CURLOPT_HEADERFUNCTION 20079
+#define CURLOPT_SSLCERT_BLOB 40291
+#define CURLOPT_SSLKEY_BLOB 40292
+#define CURLOPT_CAINFO_BLOB 40309
+#define CURL_BLOB_COPY 1
+#define CURLSHOPT_SHARE 1
+#define CURL_LOCK_DATA_DNS 3
+#define CURL_LOCK_DATA_CONNECT 5
 
 int curl_global_init(long flags);
 time_t curl_getdate(const char *text, const time_t *unused);
@@ -59,7 +72,20 @@ int curl_multi_poll(CurlMulti *multi, void *descriptors, unsigned count, int mil
 int curl_multi_wakeup(CurlMulti *multi);
 CurlMessage *curl_multi_info_read(CurlMulti *multi, int *left);
 
+CurlShare *curl_share_init(void);
+int curl_share_cleanup(CurlShare *share);
+int curl_share_setopt(CurlShare *share, int option, ...);
+
 // Swift cannot call variadic functions.
+
+static inline int holdfast_curl_share(CurlShare *share, int data) {
+    return curl_share_setopt(share, CURLSHOPT_SHARE, data);
+}
+
+static inline int holdfast_curl_set_blob(CurlEasy *easy, int option, const void *bytes, size_t count) {
+    struct { const void *bytes; size_t count; unsigned flags; } blob = {bytes, count, CURL_BLOB_COPY};
+    return curl_easy_setopt(easy, option, &blob);
+}
 
 static inline int holdfast_curl_set_number(CurlEasy *easy, int option, long value) {
     return curl_easy_setopt(easy, option, value);

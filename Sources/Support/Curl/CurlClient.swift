@@ -4,13 +4,13 @@
 private import CCurl
 private import Platform
 
-/// Sends HTTP requests on one thread, and reuses their connections.
+/// Sends HTTP requests on one thread, and reuses their connections until a request fails.
 ///
 /// The client follows no redirects, stores no cookies, and reads only the beginning of an answer.
 ///
 /// `URLSession` cannot stop a fast, endless answer. It then fills the memory, and blocks all other requests.
 ///
-/// `@unchecked`, because only the client's thread uses the handle, except for `curl_multi_wakeup`, which is
+/// `@unchecked`, because only the client's thread uses the handle and the pools, except for `curl_multi_wakeup`, which is
 /// thread-safe.
 @safe package final class CurlClient: @unchecked Sendable {
     private struct Call: Sendable {
@@ -27,6 +27,8 @@ private import Platform
     private let handle: OpaquePointer
     /// The calls that the thread has not begun yet.
     private let waiting = Lock<[Call]>([])
+    /// The connections, by ``CurlRequest/origin``.
+    private var pools: [Substring: ConnectionPool] = [:]
 
     /// Sends a request, and returns the answer; a cancellation of the task ends the request at once.
     package static func send(_ request: CurlRequest) async throws(CurlError) -> CurlAnswer {
@@ -78,6 +80,9 @@ private import Platform
             running.removeAll { call, transfer in
                 guard let result = transfer.result(isCancelled: call.isCancelled.withLock { $0 }) else { return false }
                 unsafe curl_multi_remove_handle(handle, transfer.handle)
+                if !transfer.pool.isUsable(after: result), pools[call.request.origin] === transfer.pool {
+                    pools[call.request.origin] = nil
+                }
                 call.caller.resume(returning: result)
                 return true
             }
@@ -90,7 +95,9 @@ private import Platform
     private func begin(_ call: Call) -> (call: Call, transfer: Transfer)? {
         do throws(CurlError) {
             guard !call.isCancelled.withLock({ $0 }) else { throw CurlError(reason: "cancelled") }
-            let transfer = try Transfer(call.request)
+            let pool = if let pool = pools[call.request.origin] { pool } else { try ConnectionPool() }
+            pools[call.request.origin] = pool
+            let transfer = try Transfer(call.request, pool)
             guard unsafe curl_multi_add_handle(handle, transfer.handle) == 0 else { throw Transfer.noMemory }
             return (call, transfer)
         } catch {

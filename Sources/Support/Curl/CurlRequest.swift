@@ -11,9 +11,22 @@ package struct CurlRequest: Sendable {
     let body: [UInt8]?
     /// The longest wait for an answer after the last byte that was sent; nil for no limit.
     package var silenceSecondsMax: UInt64?
+    /// The only certificate authorities to trust, in PEM format; nil for those of the system.
+    package var authority: [UInt8]?
+    /// The client's certificate with its chain, and its key, in PEM format.
+    package var identity: (certificate: [UInt8], key: [UInt8])?
 
     package init(_ method: String, _ address: String, headers: [String: String], body: [UInt8]?) {
         (self.method, self.address, self.headers, self.body) = (method, address, headers, body)
+    }
+
+    /// The scheme, the host and the port of the address.
+    var origin: Substring {
+        var slashes = 0
+        return address.prefix { character in
+            if character == "/" { slashes += 1 }
+            return slashes < 3 && character != "?"
+        }
     }
 }
 
@@ -41,4 +54,6 @@ package struct CurlError: Error, Sendable {
     package let reason: String
     /// Whether any part of the request's body was sent.
     package var isSent = false
+    /// Whether the server received the request, and closed the connection without a response.
+    package var isUnanswered = false
 }

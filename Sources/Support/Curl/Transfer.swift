@@ -16,6 +16,7 @@ private import Platform
     private static let bodyNanosecondsMax: UInt64 = 5_000_000_000
 
     let handle: OpaquePointer
+    let pool: ConnectionPool
     /// libcurl's result, once the transfer has ended.
     var code: CInt?
 
@@ -30,13 +31,15 @@ private import Platform
     private var answeredNanoseconds: UInt64?
     private var isBodyTooLong = false
 
-    init(_ request: CurlRequest) throws(CurlError) {
+    init(_ request: CurlRequest, _ pool: ConnectionPool) throws(CurlError) {
         guard let handle = unsafe curl_easy_init() else { throw Self.noMemory }
         unsafe self.handle = handle
+        self.pool = pool
         silenceSecondsMax = request.silenceSecondsMax
         unsafe errorText = .allocate(capacity: Int(CURL_ERROR_SIZE))
         unsafe errorText.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
         try describe(request)
+        try configureTLS(request)
         try listen()
     }
 
@@ -58,7 +61,7 @@ private import Platform
         let bytes = unsafe holdfast_curl_sent_bytes(handle)
         if bytes > sent.bytes { sent = (bytes, now) }
         func failure(_ reason: String) -> Result<CurlAnswer, CurlError> {
-            .failure(CurlError(reason: reason, isSent: sent.bytes > 0))
+            .failure(CurlError(reason: reason, isSent: sent.bytes > 0, isUnanswered: code == CURLE_GOT_NOTHING))
         }
         if let code { return failure(reason(code)) }
         if isCancelled { return failure("cancelled") }
@@ -77,6 +80,7 @@ private import Platform
 
     private func describe(_ request: CurlRequest) throws(CurlError) {
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_URL, request.address))
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_SHARE, UnsafeRawPointer(pool.handle)))
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_CUSTOMREQUEST, request.method))
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_USERAGENT, "holdfast"))
         // A semicolon sends an empty header. A colon without a value removes one: with "Expect", a large body would
@@ -96,6 +100,29 @@ private import Platform
         // Without this, the end of a request waits for its name lookup, and so do all other requests. Versions before
         // 7.87 refuse the option.
         unsafe holdfast_curl_set_number(handle, CURLOPT_QUICK_EXIT, 1)
+    }
+
+    private func configureTLS(_ request: CurlRequest) throws(CurlError) {
+        if let authority = request.authority {
+            try set(CURLOPT_CAINFO_BLOB, authority)
+            try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_CAPATH, nil))
+        } else {
+            // The curl program reads these variables, but libcurl does not. The later file wins.
+            let variables = [("CURL_CA_BUNDLE", CURLOPT_CAINFO), ("SSL_CERT_FILE", CURLOPT_CAINFO)]
+            for (name, option) in variables + [("SSL_CERT_DIR", CURLOPT_CAPATH)] {
+                guard let path = System.variable(name), !path.isEmpty else { continue }
+                try check(unsafe holdfast_curl_set_pointer(handle, option, path))
+            }
+        }
+        guard let identity = request.identity else { return }
+        try set(CURLOPT_SSLCERT_BLOB, identity.certificate)
+        try set(CURLOPT_SSLKEY_BLOB, identity.key)
+        // Otherwise OpenSSL would ask on the terminal for the password of an encrypted key, and block all requests.
+        try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_KEYPASSWD, ""))
+    }
+
+    private func set(_ option: CInt, _ bytes: [UInt8]) throws(CurlError) {
+        try check(unsafe holdfast_curl_set_blob(handle, option, bytes, bytes.count))
     }
 
     private func check(_ code: CInt) throws(CurlError) {

@@ -17,22 +17,27 @@ package struct DirectoryEvents: Sendable {
     }
 
     private let file: File
+    private let watch: CInt
 
     /// Begins to watch a directory; returns nil if the system does not allow another watch.
     ///
     /// Ending the watch takes the system some milliseconds.
-    package init?(_ directory: String) {
+    ///
+    /// `counted`: The name of a file whose openings and closings are all reported, also if equal ones follow each other.
+    package init?(_ directory: String, counting counted: String) {
         let descriptor = inotify_init1(CInt(IN_NONBLOCK | IN_CLOEXEC))
         guard descriptor >= 0 else { return nil }
         file = File(adopting: descriptor, path: directory)
-        guard unsafe inotify_add_watch(descriptor, directory, UInt32(IN_OPEN | IN_CLOSE)) >= 0 else { return nil }
+        let mask = UInt32(IN_OPEN | IN_CLOSE)
+        watch = unsafe inotify_add_watch(descriptor, directory, mask)
+        // The kernel merges an event with an equal predecessor. The events of a second watch keep them apart.
+        guard watch >= 0, unsafe inotify_add_watch(descriptor, "\(directory)/\(counted)", mask) >= 0 else { return nil }
     }
 
-    /// The events since the last call, in order; equal ones that follow each other count once.
-    ///
-    /// If there were too many, the result is only an opening of the directory.
-    package func read() -> [Event] {
+    /// The events since the last call, in order; nil if the kernel has dropped some, because there were too many.
+    package func read() -> [Event]? {
         var events: [Event] = []
+        var isComplete = true
         while let bytes = try? file.read(atMost: 64 << 10), !bytes.isEmpty {
             var offset = 0
             while offset < bytes.count {
@@ -41,11 +46,25 @@ package struct DirectoryEvents: Sendable {
                 }
                 let start = offset + MemoryLayout<inotify_event>.size
                 offset = start + Int(event.len)
-                if event.mask & UInt32(IN_Q_OVERFLOW) != 0 { return [Event(name: "", isOpening: true)] }
+                if event.mask & UInt32(IN_Q_OVERFLOW) != 0 { isComplete = false }
+                guard event.wd == watch else { continue }
                 let name = String(decoding: bytes[start..<offset].prefix { $0 != 0 }, as: UTF8.self)
                 events.append(Event(name: name, isOpening: event.mask & UInt32(IN_OPEN) != 0))
             }
         }
-        return events
+        return isComplete ? events : nil
+    }
+}
+
+extension File {
+    /// Opens a regular file for reading, so that a watcher of its directory can tell this reader from other programs.
+    ///
+    /// inotify does not say which process has opened a file. So the directory is opened just before the file, and closed
+    /// just after it. Programs that copy files produce other sequences: they close the directory before they open the
+    /// first file, or after they have closed the last one.
+    package static func openAnnounced(_ path: String) throws(SystemError) -> File {
+        let directory = try? File(FileSystem.parent(of: path), O_RDONLY | O_DIRECTORY)
+        defer { withExtendedLifetime(directory) {} }
+        return try File(regular: path, O_RDONLY)
     }
 }

@@ -146,6 +146,11 @@ package final class DirectoryLock: Sendable {
         return try writer(file)
     }
 
+    /// Whether a process is waiting for the lock of `directory`.
+    package static func hasWaiters(_ directory: String) -> Bool {
+        (try? File(directory, O_RDONLY | O_DIRECTORY).isLocked()) ?? false
+    }
+
     /// The LOCK file's text about its last writer, limited to printable characters, because it is shown in messages.
     private static func writer(_ file: File) throws(SystemError) -> String {
         let text = try file.read(atMost: 256, at: 0).prefix { $0 >= 0x20 && $0 < 0x7F }

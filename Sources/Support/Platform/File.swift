@@ -160,6 +160,11 @@ package struct FileIdentity: Sendable, Hashable {
         return polls.map { ready > 0 && $0.revents != 0 }
     }
 
+    /// Waits until a read would not block; returns false after the time limit or a signal.
+    package func isReadable(within milliseconds: CInt) -> Bool {
+        Self.wait(toRead: [self], milliseconds: milliseconds)[0]
+    }
+
     /// Waits until the reader has read all written data, and still exists after the given time.
     ///
     /// - Returns: Whether both are true; always true for files and terminals, which have no reader.
@@ -288,11 +293,22 @@ package struct FileIdentity: Sendable, Hashable {
     }
 
     /// Whether another process has the file locked exclusively.
-    func isLockedExclusively() throws(SystemError) -> Bool {
-        var range = OpenFileLock.shared.range
+    func isLockedExclusively() throws(SystemError) -> Bool { try conflicts(with: .shared) }
+
+    /// Whether another open file has a lock of any kind on the file.
+    func isLocked() throws(SystemError) -> Bool { try conflicts(with: .exclusive) }
+
+    private func conflicts(with lock: OpenFileLock) throws(SystemError) -> Bool {
+        var range = lock.range
         try check("fcntl(F_OFD_GETLK)", Int(unsafe fcntl(descriptor, F_OFD_GETLK, &range)))
         return range.l_type != Int16(F_UNLCK)
     }
+
+    /// Whether the descriptor is a pipe or a socket, whose data cannot be read a second time.
+    package var isStream: Bool { unreadQuestion != nil }
+
+    /// Whether the descriptor is a character device, such as a terminal or `/dev/null`.
+    package var isCharacterDevice: Bool { (try? status()).map { $0.st_mode & S_IFMT == S_IFCHR } ?? false }
 
     /// Whether the descriptor is a terminal.
     package var isTerminal: Bool { isatty(descriptor) == 1 }

@@ -62,7 +62,7 @@ package final class FileLock: Sendable {
 
     /// Whether any process holds the lock of the file at `path`; this takes no lock.
     package static func isHeld(_ path: String) throws(SystemError) -> Bool {
-        try File(regular: path, O_RDONLY).isLockedExclusively()
+        try File.openAnnounced(path).isLockedExclusively()
     }
 }
 

@@ -72,6 +72,10 @@ package struct Patience {
     func take(_ lock: File.OpenFileLock, of file: File, holder: (File) -> String?) throws(SystemError) -> Bool {
         if try file.setLock(lock) { return true }
         guard milliseconds > 0 else { return false }
+        // The kernel does not tell a holder about requests. This lock does: see `DirectoryLock.hasWaiters`.
+        let directory = try? File(FileSystem.parent(of: file.path), O_RDONLY | O_DIRECTORY)
+        _ = try? directory?.setLock(.shared)
+        defer { withExtendedLifetime(directory) {} }
         stand(in: try LockRequest(file, lock)) { holder(file) }
         // Lock again: a granted request already belongs to the open file, and this call reports the error of a failed
         // one.

@@ -23,6 +23,8 @@ package struct ShellCommand: Sendable {
     package var environment: [String: String]
     /// The content of standard input.
     package var input: [UInt8]
+    /// Whether the standard error of background processes goes to that of this process; otherwise it is discarded.
+    package var showsBackgroundErrors = false
 
     package init(_ text: String, environment: [String: String], input: [UInt8]) {
         self.text = text
@@ -34,8 +36,8 @@ package struct ShellCommand: Sendable {
     ///
     /// Standard input is a file in memory with the complete `input`, so the command can ignore it or read it twice, and
     /// it stays available if this process ends. Standard output is inherited; other descriptors are not. If the task is
-    /// cancelled, every process of the group is killed. Background processes of the shell continue, but their standard
-    /// error is not read any more.
+    /// cancelled, every process of the group is killed. Background processes of the shell continue, also after this
+    /// process has ended.
     ///
     /// - Parameter talk: Called on a separate thread with the command's output on standard error.
     /// - Returns: The command's result.
@@ -83,10 +85,20 @@ package struct ShellCommand: Sendable {
                 hasErrors = Self.pass(standardError, &lastLine, talk)
                 left -= 1
             }
+            if hasErrors { handOver(standardError) }
             // The file position is shared with all processes that the command started.
             let read = lseek(standardInput.descriptor, 0, SEEK_CUR)
             return Outcome(ending: ending, lastLine: lastLine.bytes, inputRead: max(0, Int(read)))
         }
+    }
+
+    /// Leaves the pipe to a `cat`, which ends with the last background process.
+    ///
+    /// If the pipe were closed, their next line on standard error would kill them with SIGPIPE.
+    private func handOver(_ pipe: File) {
+        // A shell gives /dev/null to a background command as its input, unless that comes from another descriptor.
+        let relay = "exec 3<&0; command -p cat <&3 " + (showsBackgroundErrors ? ">&2 &" : ">/dev/null 2>&1 &")
+        _ = try? ChildProcess("/bin/sh", ["-c", relay], environment: [:], standardInput: pipe).wait()
     }
 
     /// Reads the available data; returns false at the end.

@@ -120,10 +120,10 @@ package struct WriteFields {
         var bytes = try text(name, &scanner)
         switch name {
         case .keyBase64, .valueBase64, .clockBase64:
-            guard let decoded = base64Bytes(bytes.span) else { throw fault(name, "not valid base64") }
+            guard let decoded = decode(bytes, by: base64Bytes) else { throw fault(name, "not valid base64") }
             bytes = decoded
         case .keyHex, .valueHex, .clockHex:
-            guard let decoded = hexadecimalBytes(bytes.span) else {
+            guard let decoded = decode(bytes, by: hexadecimalBytes) else {
                 throw fault(name, "not an even number of hexadecimal digits")
             }
             bytes = decoded
@@ -133,6 +133,13 @@ package struct WriteFields {
             throw JSONError("the \(what) has \(bytes.count) bytes; the maximum is \(max)")
         }
         field = bytes
+    }
+
+    /// Decodes digits that can be broken into lines, as the commands `base64` and `xxd -p` write them.
+    private static func decode(_ text: [UInt8], by decoder: (Span<UInt8>) -> [UInt8]?) -> [UInt8]? {
+        if let bytes = decoder(text.span) { return bytes }
+        let joined = text.filter { $0 != UInt8(ascii: "\n") && $0 != UInt8(ascii: "\r") }
+        return decoder(joined.span)
     }
 
     private static func unsigned(_ name: WriteName, _ scanner: inout JSONScanner) throws(JSONError) -> UInt64 {

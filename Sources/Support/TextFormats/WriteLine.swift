@@ -110,13 +110,20 @@ package struct InputWrites {
     private var haveIdentities: Bool?
     /// The origin of the previous write.
     private var origin: RegionID?
+    /// Whether every write is a new one, whatever its identity.
+    private let ignoresIdentities: Bool
+    /// Whether the last object had a position, as the entries that `drain` and `records` print do.
+    package private(set) var wasEntry = false
 
-    package init(incarnation: UInt64? = nil) { self.incarnation = incarnation }
+    package init(incarnation: UInt64? = nil, ignoresIdentities: Bool = false) {
+        (self.incarnation, self.ignoresIdentities) = (incarnation, ignoresIdentities)
+    }
 
     /// Decodes the next object.
     package mutating func decode(_ object: InputObject) throws(MalformedLine) -> InputWrite {
         let fields = try WriteFields(object, before: origin)
-        let hasNone = fields.origin == nil && fields.sequence == nil && fields.incarnation == nil
+        wasEntry = fields.position != nil
+        let hasNone = ignoresIdentities || fields.origin == nil && fields.sequence == nil && fields.incarnation == nil
         guard hasNone, incarnation == nil, haveIdentities != true else {
             let advice = "give \"origin\", \"incarnation\" and \"sequence\" in all objects or in none"
             guard haveIdentities != false else {

@@ -12,6 +12,13 @@ import time
 
 directory = sys.argv[1]
 lock = threading.Lock()
+# The status of a probe by its method, for some setups; None closes the connection.
+PROBE_ANSWERS: dict[str, dict[str, int | None]] = {
+    "dead_behind_filter": {"POST": 502, "GET": 403, "OPTIONS": 403},
+    "dead_behind_cors": {"POST": 502, "GET": 502, "OPTIONS": 204},
+    "crashes_on_empty": {"POST": None, "GET": 501, "OPTIONS": 204},
+    "crashes_behind_proxy": {"POST": 502, "GET": 501, "OPTIONS": 204},
+}
 
 
 def note(name, data):
@@ -25,15 +32,20 @@ class Region(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.do_POST()
 
-    def do_OPTIONS(self):
+    def probe(self):
         """Answers a probe: like a write where the path is a status or `gate`, and with 204 elsewhere."""
         headers = {name.lower(): value for name, value in self.headers.items()}
         note("probes", json.dumps({"path": self.path, "headers": headers}).encode() + b"\n")
         word = self.path.strip("/")
         if word == "gate":
             self.gate(b"")
+        elif word in PROBE_ANSWERS:
+            status = PROBE_ANSWERS[word][self.command]
+            self.nothing(b"") if status is None else self.answer(status)
         else:
             self.answer(int(word) if word.isdigit() else 204)
+
+    do_OPTIONS = probe
 
     def do_CONNECT(self):
         """Opens a tunnel as a proxy does, but no server is behind it."""
@@ -42,6 +54,8 @@ class Region(http.server.BaseHTTPRequestHandler):
         self.close_connection = True
 
     def do_POST(self):
+        if "Holdfast-Probe" in self.headers:
+            return self.probe()
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         headers = {name.lower(): value for name, value in self.headers.items()}
         seen = {"method": self.command, "path": self.path, "bytes": len(body), "headers": headers}
@@ -55,7 +69,7 @@ class Region(http.server.BaseHTTPRequestHandler):
             getattr(self, word)(body)
 
     def answer(self, status, body=b"", text=b"", **headers):
-        if 200 <= status < 300 and self.command != "OPTIONS":
+        if 200 <= status < 300 and "Holdfast-Probe" not in self.headers:
             note("received", body)
         self.send_response(status)
         if 300 <= status < 400:

@@ -72,7 +72,7 @@ struct AccessTests {
         try cluster.install(["operate \(new)"])
         try await wait { try await cluster.ask(0, "state", token: new).status == 200 }
         #expect(try await cluster.ask(0, "state", token: old).status == 401)
-        try cluster.install(["operate \(old)", "admin \(old)"])
+        try cluster.install(["operate \(old)", "admin \(new)"])
         try await wait { cluster.nodes[0].log.contains("line 2 is not 'read TOKEN'") }
         #expect(try await cluster.ask(0, "state", token: new).status == 200)
         // The other authority replaces the replica's certificate, and the one of its clients.

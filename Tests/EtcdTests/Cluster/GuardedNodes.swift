@@ -54,6 +54,8 @@ final class GuardedNodes: Sendable {
 
     // MARK: Files
 
+    var tokensPath: String { directory.appending("tokens") }
+
     /// Replaces the certificates of all replicas.
     func install(_ certificates: EtcdCertificates) throws { try Self.install(certificates, in: directory.path) }
 

@@ -34,6 +34,8 @@ final class Node: Sendable {
 
     var path: String { "\(directory)/\(name)" }
 
+    var processID: pid_t? { process.withLock { $0?.process } }
+
     /// Everything that the process has logged.
     var log: String { (try? String(contentsOfFile: "\(path).log", encoding: .utf8)) ?? "" }
 

@@ -53,6 +53,33 @@ import TextFormats
         #expect(try String(contentsOfFile: deployment.path + "/control.sock", encoding: .utf8) == "mine")
     }
 
+    @Test("a deleted socket is created again") func deleted() async throws {
+        let deployment = try await Deployment(["us", "eu"])
+        try FileSystem.remove(deployment.path + "/control.sock")
+        let outcome = try await Tool.runBeside(["region", "pause", deployment.path, "eu", "--wait", "1min"])
+        #expect(outcome.status == 0, "\(outcome.talk)")
+        await deployment.controller.close()
+    }
+
+    @Test("64 busy clients keep another client out, but not the tool") func busy() async throws {
+        let deployment = try await Deployment(["us", "eu"])
+        let path = deployment.path
+        try await beside {
+            let clients = try (0..<64).map { _ in
+                let client = try SocketClient(path, greets: false)
+                // Both requests arrive together, so the client is never idle.
+                let requests = [#"hello {"version":1}"#, #"lead {"after":1,"waitMs":600000}"#]
+                client.send(requests.flatMap(SocketClient.framed))
+                try #require(Self.code(client.answer()) == "ok")
+                return client
+            }
+            #expect(Self.code(try SocketClient(path, greets: false).ask(#"hello {"version":1}"#)) == "overloaded")
+            #expect(try Tool.run(["region", "pause", path, "eu", "--wait", "0s"]).status == 0)
+            withExtendedLifetime(clients) {}
+        }
+        await deployment.controller.close()
+    }
+
     @Test("clients that stall, send garbage or announce 4 GiB hold up no other one") func hostile() async throws {
         let deployment = try await Deployment(["us", "eu"])
         let path = deployment.path

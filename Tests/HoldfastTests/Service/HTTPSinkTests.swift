@@ -48,12 +48,32 @@ import Testing
             let isHeard = (try? await sink.probe()) != nil
             #expect(isHeard == !proxies.contains(status), "\(status)")
         }
-        for status in [400, 401, 404, 409, 413, 422, 500, 501] {
+        for status in [400, 409, 413, 422, 500] {
             let sink = HTTPSink(url: try #require(URL(string: "\(region.address)/\(status)")))
             let thrown = await #expect(throws: (any Error).self) { try await sink.send(batch) }
             #expect(!(thrown is RegionUnavailable), "\(status)")
             try await sink.probe()
         }
+        await controller.close()
+    }
+
+    @Test("a response about credentials, a proxy or the path blames no write, and is no sign of life")
+    func misconfigured() async throws {
+        let batch = try await firstBatch()
+        for status in [401, 403, 404, 405, 407, 410, 414, 415, 431, 501, 511] {
+            #expect(try await failure(of: batch, to: "\(region.address)/\(status)").isUnreachable, "\(status)")
+            await #expect(throws: RegionUnavailable.self, "\(status)") { try await sink("\(status)").probe() }
+        }
+        await controller.close()
+    }
+
+    @Test("a probe succeeds only if the service answers, also one that fails on an empty batch") func probes()
+        async throws
+    {
+        for path in ["dead_behind_filter", "dead_behind_cors", "308"] {
+            await #expect(throws: RegionUnavailable.self, "\(path)") { try await sink(path).probe() }
+        }
+        for path in ["crashes_on_empty", "crashes_behind_proxy", "204"] { try await sink(path).probe() }
         await controller.close()
     }
 
@@ -110,9 +130,9 @@ import Testing
         let sink = HTTPSink(url: try #require(URL(string: "\(region.address)/\(status)")))
         for _ in 0..<60 {
             // The first answer cancels the other requests, just as their own answers arrive.
-            try await withThrowingTaskGroup { group in
-                for _ in 0..<4 { group.addTask { try await sink.probe() } }
-                try await group.next()
+            await withTaskGroup { group in
+                for _ in 0..<4 { group.addTask { try? await sink.probe() } }
+                _ = await group.next()
                 group.cancelAll()
             }
         }

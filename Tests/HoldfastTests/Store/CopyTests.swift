@@ -32,7 +32,18 @@ import Testing
         "a copy by 'cp -a' opens with every write that was acknowledged before it began",
         arguments: [[100_000], [20], [300_000, 20, 100_000, 5_000]]
     )
-    func copies(sizes: [Int]) async throws {
+    func copies(sizes: [Int]) async throws { try await check(#"cp -a "$0" "$1""#, sizes: sizes) }
+
+    @Test("a copy by tar has every acknowledged write") func tar() async throws {
+        try await check(#"mkdir "$1" && { tar -cf "$1.tar" -C "$0" . || [ $? = 1 ]; } && tar -xf "$1.tar" -C "$1""#)
+    }
+
+    @Test("a copy by rsync has every acknowledged write", .integration(needs: "rsync")) func rsync() async throws {
+        try await check(#"rsync -a "$0/" "$1""#)
+    }
+
+    /// Copies a store in use several times with a script, in which `$0` is the store and `$1` is the copy.
+    private func check(_ script: String, sizes: [Int] = [300_000, 20, 100_000, 5_000]) async throws {
         let limits = QueueLimits(entriesMax: 100, overflow: .dropOldest)
         let deployment = try await Deployment(limits: limits, options: .small)
         // The store watches for copies once it has created its journal, which takes some transactions.
@@ -49,7 +60,7 @@ import Testing
         for number in 0..<8 {
             let before = acknowledged.withLock { $0 }
             let copy = deployment.directory.appending("copy-\(number)")
-            let outcome = try await Tool.runBeside(["-a", deployment.path, copy], program: "/bin/cp")
+            let outcome = try await Tool.runBeside(["-c", script, deployment.path, copy], program: "/bin/sh")
             #expect(outcome.status == 0, "\(outcome.talk)")
             let controller = try await RegionFailoverController.open(at: copy, options: .small)
             let sequences = try await controller.drain(region, max: 200).entries.map(\.write.sequence)
@@ -66,6 +77,30 @@ import Testing
 
     @Test("with the default settings, a copy by 'cp -a' has every acknowledged write", .defaultSettings)
     func copiesWithDefaults() async throws { try await copies(sizes: [300_000, 20, 100_000, 5_000]) }
+
+    @Test("only a program that opens the files makes the data file grow") func growth() async throws {
+        let deployment = try await Deployment(
+            limits: QueueLimits(entriesMax: 2, overflow: .dropOldest),
+            options: .small
+        )
+        let (path, sequence) = (deployment.path, Lock<UInt64>(0))
+        func size(afterWritesBeside look: () throws -> Void) async throws -> Int64 {
+            for _ in 0..<30 {
+                try look()
+                let next = sequence.withLock {
+                    $0 += 1; return $0
+                }
+                try await deployment.controller.append([Noise.write(next, 300_000)], to: region)
+            }
+            return try File.openAnnounced(path + "/data.mdb").size()
+        }
+        let alone = try await size {}
+        #expect(try await size { _ = try FileSystem.names(in: path) } <= alone * 3 / 2)
+        #expect(try await size { _ = try StoreReader.open(path).entries(of: region) } <= alone * 3 / 2)
+        let copying = try File(path + "/data.mdb", O_RDONLY)
+        #expect(try await size { _ = try copying.size() } > alone * 3 / 2)
+        await deployment.controller.close()
+    }
 
     @Test("a copy has no gap if a large write bypasses the journal between the copy's files") func gap() async throws {
         let deployment = try await Deployment()
@@ -93,11 +128,11 @@ import Testing
     func olderDataFile() async throws {
         let deployment = try await Deployment()
         let (controller, path) = (deployment.controller, deployment.path)
-        // Nothing lists the directory until the end, so the store does not notice this copy.
         for sequence in 1...2 as ClosedRange<UInt64> {
             try await controller.append([Noise.write(sequence, 20)], to: region)
         }
-        let older = try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb"))
+        // The store takes this copy for one of Holdfast's readers, and so does not protect it.
+        let older = Data(try File.openAnnounced(path + "/data.mdb").read(atMost: 16 << 20, at: 0))
         let (note, last) = try StoreReader.open(path).look { ($0.superblock.journal, $0.lastTransaction) }
         try await controller.append([Noise.write(3, 300_000)], to: region)
         try await controller.append([Noise.write(4, 20)], to: region)
@@ -118,13 +153,13 @@ import Testing
 
     @Test("the openings of a directory and of its files are told") func events() throws {
         let directory = try TemporaryDirectory()
-        let events = try #require(DirectoryEvents(directory.path))
+        try Data([1]).write(to: URL(fileURLWithPath: directory.appending("a file")))
+        let events = try #require(DirectoryEvents(directory.path, counting: "a file"))
         #expect(events.read() == [])
         _ = try FileSystem.names(in: directory.path)
-        try Data([1]).write(to: URL(fileURLWithPath: directory.appending("a file")))
-        #expect(events.read().first == DirectoryEvents.Event(name: "", isOpening: true))
-        _ = try Data(contentsOf: URL(fileURLWithPath: directory.appending("a file")))
-        let names = events.read().map(\.name)
-        #expect(Set(names) == ["a file"])
+        #expect(events.read()?.first == DirectoryEvents.Event(name: "", isOpening: true))
+        // The kernel would merge equal events that follow each other.
+        let files = try (0..<3).map { _ in try File(directory.appending("a file"), 0) }
+        #expect(events.read() == files.map { _ in DirectoryEvents.Event(name: "a file", isOpening: true) })
     }
 }

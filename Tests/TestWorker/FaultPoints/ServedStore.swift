@@ -18,15 +18,16 @@ enum ServedStore {
     /// Creates a store, works with it, prints a line, and closes the store when the standard input ends.
     ///
     /// `work`: `none`, or `all` for a change of every kind; most of them are then in the store's journal. With `open`, the
-    /// store exists, and has the system's time.
+    /// store exists, and has the system's time; `hold` is the same without a control socket.
     static func run(_ path: String, _ work: String) async throws {
         var options = StoreOptions(logger: .silent)
         options.transactionsBeforeJournal = 0
         // Readers are faster with a small journal, and it needs a checkpoint soon.
         options.journalFileBytes = 64 << 10
+        options.listens = work != "hold"
         let configuration = FailoverConfiguration(local: "us", regions: ["us", "eu", "ap", "sa"])
         let controller: RegionFailoverController =
-            work == "open"
+            work == "open" || work == "hold"
             ? try await .open(at: path, options: options)
             : try await .create(at: path, configuration: configuration, options: options, time: StoppedClock())
         if work == "all" { try await self.work(controller) }

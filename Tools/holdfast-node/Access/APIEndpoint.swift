@@ -2,6 +2,8 @@
 import ArgumentParser
 import Foundation
 import HTTPTransport
+import TextFormats
+import ToolOptions
 
 /// The options for the clients of the HTTP API.
 struct ClientOptions: ParsableArguments {
@@ -13,17 +15,23 @@ struct ClientOptions: ParsableArguments {
     @Option(name: .customLong("http-connections"), help: "The most connections to the HTTP API.")
     var connections = APILimits().connections
     @Option(name: .customLong("http-bodies"), help: "The most bytes of all requests in memory.")
-    var bodyBytes = APILimits().bodyBytes
-    @Option(name: .customLong("http-stall"), help: "Refuse a request after this number of seconds without new bytes.")
-    var stallSeconds = APILimits().stallSeconds
+    var bodyBytes = ByteCount(UInt64(APILimits().bodyBytes))
+    @Option(
+        name: .customLong("http-stall"),
+        help: "Refuse a request after this time without new bytes; without a unit, in seconds."
+    )
+    var stall = NumberOrDuration<1000>(milliseconds: Int64(APILimits().stallSeconds) * 1000)
 
     func validate() throws {
-        guard connections > 0, bodyBytes > 0, stallSeconds > 0 else {
+        guard connections > 0, bodyBytes.bytes > 0, stall.milliseconds > 0 else {
             throw ValidationError("--http-connections, --http-bodies and --http-stall must be more than 0.")
         }
     }
 
-    var limits: APILimits { APILimits(connections: connections, bodyBytes: bodyBytes, stallSeconds: stallSeconds) }
+    var limits: APILimits {
+        let seconds = Int((stall.milliseconds - 1) / 1000 + 1)
+        return APILimits(connections: connections, bodyBytes: Int(clamping: bodyBytes.bytes), stallSeconds: seconds)
+    }
 }
 
 /// Where a replica serves its HTTP API, and to whom.
@@ -39,14 +47,15 @@ struct APIEndpoint: Sendable {
     /// `advertise`: A URL, or `HOST:PORT`; nil for the address itself.
     init(_ listen: String, advertise: String?, _ options: CredentialOptions, _ clients: ClientOptions) throws {
         address = try ListenAddress(listen)
+        let isEncrypted = options.certificate != nil
+        base = try Self.base(advertise ?? "\(address)", isEncrypted ? "https" : "http")
         do {
-            credentials = try Credentials(options, clients: clients.authority)
+            let host = URL(string: base).map(ListenAddress.host(of:)) ?? address.host
+            credentials = try Credentials(options, clients: clients.authority, servingAs: host)
         } catch {
             throw ValidationError("\(error)")
         }
         limits = clients.limits
-        let isEncrypted = credentials.server != nil
-        base = try Self.base(advertise ?? "\(address)", isEncrypted ? "https" : "http")
         let isGuarded = credentials.tokens != nil || credentials.needsCertificates
         exposure = address.isLoopback ? nil : Self.exposure(isEncrypted, isGuarded)
     }
@@ -63,10 +72,11 @@ struct APIEndpoint: Sendable {
 
     private static func base(_ text: String, _ scheme: String) throws -> String {
         guard text.contains("://") else { return "\(scheme)://\(try ListenAddress(text))" }
-        if let fault = URL(string: text)?.postFault ?? (URL(string: text) == nil ? "it is no URL" : nil) {
-            throw ValidationError("--advertise '\(text)' cannot be reached: \(fault).")
+        do throws(HTTPAddress.Fault) {
+            return try HTTPAddress(text).text.withoutFinalSlashes
+        } catch {
+            throw ValidationError("--advertise '\(printable(text))' cannot be reached: \(error).")
         }
-        return text.withoutFinalSlashes
     }
 
     /// The hosts of its addresses.

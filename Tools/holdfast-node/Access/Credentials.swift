@@ -1,16 +1,16 @@
 #if Etcd
 import ArgumentParser
-import Foundation
 import Logging
-import NIOCore
 import NIOSSL
 import Synchronization
+import TextFormats
 
 /// The files with which a process uses the HTTP API of replicas.
 struct CredentialOptions: ParsableArguments {
     @Option(
         name: .customLong("http-authority"),
-        help: "The PEM file of the authority that signed the replicas' certificates (default: the system's)."
+        help:
+            "The PEM file of the authority that signed the replicas' certificates (default: SSL_CERT_FILE, or the system's)."
     )
     var authority: String?
     @Option(
@@ -42,26 +42,42 @@ final class Credentials: Sendable {
     }
 
     private struct Content: Sendable {
-        var files: Files
+        /// The files of ``server``.
+        var files: TLSFiles
         /// For the clients of this process; nil without TLS.
         var server: NIOSSLContext?
+        /// Why other replicas cannot connect to ``server``, although other clients may.
+        var peerProblem: String?
+        /// Why the present TLS files are not in use.
+        var filesProblem: String?
         /// Nil if clients need no token.
         var tokens: Tokens?
+        var tokensProblem: String?
     }
 
     private static let lookEvery = Duration.seconds(1)
 
     private let paths: [String: String]
+    private let tokensPath: String?
+    private let host: String?
     private let content: Mutex<Content>
 
-    /// Reads the files; `clients` is the PEM file of the authority that signs the clients' certificates.
-    init(_ options: CredentialOptions, clients: String? = nil) throws(Fault) {
+    /// Reads the files.
+    ///
+    /// `clients`: The PEM file of the authority that signs the clients' certificates.
+    /// `host`: The host at which other replicas reach this one; nil for a process that is only a client.
+    init(_ options: CredentialOptions, clients: String? = nil, servingAs host: String? = nil) throws(Fault) {
         let all = [
             "--http-authority": options.authority, "--http-certificate": options.certificate,
-            "--http-key": options.key, "--http-tokens": options.tokens, "--http-clients": clients,
+            "--http-key": options.key, "--http-clients": clients,
         ]
-        paths = all.compactMapValues(\.self)
-        content = Mutex(try Self.content(Files(reading: paths)))
+        (paths, tokensPath, self.host) = (all.compactMapValues(\.self), options.tokens, host)
+        var content = Content(files: TLSFiles(reading: paths))
+        (content.tokens, content.tokensProblem) = Self.readTokens(tokensPath)
+        if let problem = content.tokensProblem { throw Fault(problem) }
+        _ = try content.files.client()
+        if let host { (content.server, content.peerProblem) = try content.files.verifiedServer(as: host) }
+        self.content = Mutex(content)
     }
 
     /// For the next client; nil without TLS.
@@ -71,116 +87,68 @@ final class Credentials: Sendable {
     /// Whether clients need a certificate.
     var needsCertificates: Bool { paths["--http-clients"] != nil }
 
-    /// Uses changed files, until the task is cancelled.
-    func follow(_ logger: Logger) async throws {
-        guard !paths.isEmpty else { return }
-        var refused: Files?
-        while true {
-            try await Task.sleep(for: Self.lookEvery)
-            let files = Files(reading: paths)
-            guard files != content.withLock({ $0.files }), files != refused else { continue }
-            do {
-                let new = try Self.content(files)
-                content.withLock { $0 = new }
-                refused = nil
-                logger.notice("The HTTP API uses its changed certificates and tokens")
-            } catch {
-                refused = files
-                logger.error(
-                    "The HTTP API keeps its old certificates and tokens, because a new file is invalid",
-                    metadata: ["holdfast.error": "\(error)"]
-                )
-            }
-        }
+    /// What is wrong with the files, for the log and the status; nil if nothing.
+    var problem: String? {
+        let all = content.withLock { [$0.tokensProblem, $0.filesProblem, $0.peerProblem] }.compactMap(\.self)
+        return all.isEmpty ? nil : all.joined(separator: " ")
+    }
+
+    func logProblem(_ logger: Logger) {
+        guard let problem else { return }
+        logger.error(
+            "A certificate or token file of the HTTP API is invalid",
+            metadata: ["holdfast.error": "\(problem)"]
+        )
     }
 
     /// The TLS settings for requests to a replica.
-    func client() throws(Fault) -> NIOSSLContext {
-        let files = content.withLock { $0.files }
-        var configuration = TLSConfiguration.makeClientConfiguration()
-        configuration.minimumTLSVersion = .tlsv12
-        if let authority = try files.certificates("--http-authority") {
-            configuration.trustRoots = .certificates(authority)
+    func client() throws(Fault) -> NIOSSLContext { try content.withLock { $0.files }.client() }
+
+    // MARK: Reloading
+
+    /// Uses changed files, until the task is cancelled.
+    ///
+    /// The tokens are independent of the certificates, so that no invalid certificate keeps a revoked token in use.
+    func follow(_ logger: Logger) async throws {
+        guard !paths.isEmpty || tokensPath != nil else { return }
+        var seen = (files: content.withLock { $0.files }, tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
+        while true {
+            try await Task.sleep(for: Self.lookEvery)
+            let now = (files: TLSFiles(reading: paths), tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
+            reloadTokens()
+            guard now != seen else { continue }
+            if now.files != seen.files { reload(now.files) }
+            seen = now
+            if problem == nil { logger.notice("The HTTP API uses its changed certificates and tokens") }
+            logProblem(logger)
         }
-        if let (chain, key) = try files.identity() {
-            configuration.certificateChain = chain
-            configuration.privateKey = key
-        }
-        return try files.context(configuration)
     }
 
-    private static func content(_ files: Files) throws(Fault) -> Content {
-        for (option, path) in files.paths where files.bytes[option] == nil {
-            throw Fault("The file '\(path)' of \(option) cannot be read.")
-        }
-        var content = Content(files: files)
-        if let bytes = files.bytes["--http-tokens"] {
-            do throws(Fault) {
-                content.tokens = try Tokens(parsing: String(decoding: bytes, as: UTF8.self))
-            } catch {
-                throw Fault("The file '\(files.paths["--http-tokens"] ?? "")' of --http-tokens is invalid: \(error).")
-            }
-        }
-        // Find an invalid file now, and not at the first request to another replica.
-        _ = try files.certificates("--http-authority")
-        let clients = try files.certificates("--http-clients")
-        guard let (chain, key) = try files.identity() else {
-            guard clients == nil else { throw Fault("--http-clients needs --http-certificate and --http-key.") }
-            return content
-        }
-        var configuration = TLSConfiguration.makeServerConfiguration(certificateChain: chain, privateKey: key)
-        configuration.minimumTLSVersion = .tlsv12
-        // A client that does not end its connection must not delay the end of the process.
-        configuration.shutdownTimeout = .seconds(1)
-        if let clients {
-            // Clients have no fixed address, so only the authority counts.
-            configuration.certificateVerification = .noHostnameVerification
-            configuration.trustRoots = .certificates(clients)
-        }
-        content.server = try files.context(configuration)
-        return content
+    /// Uses the valid lines even if another one is invalid, since the edit may have revoked a token.
+    private func reloadTokens() {
+        let (tokens, problem) = Self.readTokens(tokensPath, replacing: self.tokens)
+        let effect = tokens == nil ? "The replica keeps its old tokens." : "The replica uses the other lines."
+        content.withLock { ($0.tokens, $0.tokensProblem) = (tokens ?? $0.tokens, problem.map { "\($0) \(effect)" }) }
     }
 
-    // MARK: Files
-
-    /// The paths and the bytes of the files, by option.
-    private struct Files: Sendable, Equatable {
-        let paths: [String: String]
-        /// A file that cannot be read is missing here.
-        let bytes: [String: [UInt8]]
-
-        init(reading paths: [String: String]) {
-            self.paths = paths
-            bytes = paths.compactMapValues { FileManager.default.contents(atPath: $0).map { [UInt8]($0) } }
+    private func reload(_ files: TLSFiles) {
+        do throws(Fault) {
+            _ = try files.client()
+            let (server, problem) = try files.verifiedServer(as: host ?? "")
+            content.withLock { ($0.files, $0.server, $0.peerProblem, $0.filesProblem) = (files, server, problem, nil) }
+        } catch {
+            content.withLock { $0.filesProblem = "\(error) The replica keeps its old certificates." }
         }
+    }
 
-        func certificates(_ option: String) throws(Fault) -> [NIOSSLCertificate]? {
-            guard let bytes = bytes[option] else { return nil }
-            guard let all = try? NIOSSLCertificate.fromPEMBytes(bytes), !all.isEmpty else {
-                throw Fault("The file '\(paths[option] ?? "")' of \(option) has no valid certificate in PEM format.")
-            }
-            return all
-        }
-
-        func identity() throws(Fault) -> ([NIOSSLCertificateSource], NIOSSLPrivateKeySource)? {
-            guard let chain = try certificates("--http-certificate"), let bytes = bytes["--http-key"] else {
-                return nil
-            }
-            guard let key = try? NIOSSLPrivateKey(bytes: bytes, format: .pem) else {
-                throw Fault("The file '\(paths["--http-key"] ?? "")' of --http-key has no valid key in PEM format.")
-            }
-            return (chain.map { .certificate($0) }, .privateKey(key))
-        }
-
-        func context(_ configuration: TLSConfiguration) throws(Fault) -> NIOSSLContext {
-            do {
-                return try NIOSSLContext(configuration: configuration)
-            } catch {
-                throw Fault(
-                    "The key '\(paths["--http-key"] ?? "")' does not belong to the certificate "
-                        + "'\(paths["--http-certificate"] ?? "")': \(error)"
-                )
-            }
+    private static func readTokens(_ path: String?, replacing old: Tokens? = nil) -> (tokens: Tokens?, problem: String?)
+    {
+        guard let path else { return (nil, nil) }
+        do throws(TextFile.Fault) {
+            let (tokens, fault) = Tokens.parse(try TextFile(reading: path), replacing: old)
+            return (tokens, fault.map { "The file '\(path)' of --http-tokens is invalid: \($0)." })
+        } catch {
+            return (nil, "--http-tokens: \(error).")
         }
     }
 }

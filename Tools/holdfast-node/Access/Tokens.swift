@@ -1,6 +1,7 @@
 #if Etcd
 import HTTPTypes
 import Hummingbird
+import TextFormats
 
 /// What a client may do; each role includes the ones before it.
 enum Role: String, CaseIterable, Comparable, Sendable {
@@ -17,28 +18,36 @@ struct Tokens: Sendable {
 
     private let all: [(role: Role, token: [UInt8])]
 
-    /// Parses lines of a role and a token; empty lines, and those that begin with `#`, are ignored.
+    /// Parses lines of a role and a token, which a comment can follow.
     ///
-    /// The errors never contain a token.
-    init(parsing text: String) throws(Credentials.Fault) {
+    /// A token of `old` that an invalid line contains stays valid: a typing error must not lock its clients out.
+    ///
+    /// - Returns: The tokens, nil if there are none, and the first fault, which never quotes a token.
+    static func parse(_ file: TextFile, replacing old: Tokens? = nil) -> (tokens: Tokens?, fault: String?) {
         var all: [(role: Role, token: [UInt8])] = []
-        for (number, line) in text.split(separator: "\n", omittingEmptySubsequences: false).enumerated() {
+        var faults: [String] = []
+        for (number, line) in file.lines {
             let words = line.split(whereSeparator: \.isWhitespace)
-            guard let first = words.first, !first.hasPrefix("#") else { continue }
-            guard words.count == 2, let role = Role(rawValue: String(first)) else {
-                throw Credentials.Fault("line \(number + 1) is not 'read TOKEN', 'write TOKEN' or 'operate TOKEN'")
+            guard words.count == 2 || words.count > 2 && words[2].hasPrefix("#"),
+                let role = Role(rawValue: String(words[0]))
+            else {
+                faults.append("line \(number) is not 'read TOKEN', 'write TOKEN' or 'operate TOKEN'")
+                let mentioned = words.prefix { !$0.hasPrefix("#") }.map { Array($0.utf8) }
+                all += old?.all.filter { mentioned.contains($0.token) } ?? []
+                continue
             }
             let token = Array(words[1].utf8)
-            guard token.count >= Self.bytesMin, token.allSatisfy({ (0x21...0x7E).contains($0) }) else {
-                throw Credentials.Fault(
-                    "the token in line \(number + 1) is not \(Self.bytesMin) or more ASCII characters; "
-                        + "'openssl rand -hex 32' makes one"
+            guard token.count >= bytesMin, token.allSatisfy({ (0x21...0x7E).contains($0) }) else {
+                faults.append(
+                    "the token in line \(number) is not \(bytesMin) or more ASCII characters; 'openssl rand -hex 32' "
+                        + "makes one"
                 )
+                continue
             }
             all.append((role, token))
         }
-        guard !all.isEmpty else { throw Credentials.Fault("it has no token; add 'operate TOKEN'") }
-        self.all = all
+        guard !all.isEmpty else { return (nil, faults.first ?? "it has no token; add 'operate TOKEN'") }
+        return (Tokens(all: all), faults.first)
     }
 
     /// The token that this process sends to other replicas: the first one.
@@ -57,14 +66,21 @@ struct Tokens: Sendable {
         return found
     }
 
+    private static func token(of request: APIRequest) -> Substring.UTF8View? {
+        let words = (request.head.headerFields[.authorization] ?? "").split(separator: " ")
+        return words.count == 2 && words[0].lowercased() == "bearer" ? words[1].utf8 : nil
+    }
+
+    /// Whether the request has a known token, whatever its role.
+    func knowsSender(of request: APIRequest) -> Bool { Self.token(of: request).flatMap { role(of: $0) } != nil }
+
     /// Throws ``BadRequest`` if the request has no token with the necessary role.
     func check(_ request: APIRequest) throws {
         guard let needed = request.role else { return }
-        let words = (request.head.headerFields[.authorization] ?? "").split(separator: " ")
-        guard words.count == 2, words[0].lowercased() == "bearer" else {
+        guard let token = Self.token(of: request) else {
             throw BadRequest("Send a token: 'Authorization: Bearer TOKEN'.", .unauthorized, "unauthorized")
         }
-        guard let role = role(of: words[1].utf8) else {
+        guard let role = role(of: token) else {
             throw BadRequest(
                 "This replica does not know the token. Its file --http-tokens lists the valid ones.",
                 .unauthorized,

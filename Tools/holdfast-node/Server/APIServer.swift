@@ -46,7 +46,7 @@ struct APIServer: Sendable {
             childChannelSetup: APIChannel(http: http, connections: connections, tls: tls),
             configuration: ServerConfiguration(
                 address: .hostname(address.host, port: Int(address.port)),
-                availableConnectionsDelegate: connections.gate
+                availableConnectionsDelegate: connections.gate(logger)
             ),
             onServerRunning: { [logger, listens] listener in
                 try? await listener.pipeline.addHandler(AcceptErrors(logger), position: .first).get()

@@ -54,8 +54,8 @@ final class Connections: Sendable {
     init(_ limits: APILimits) { self.limits = limits }
 
     /// Lets further connections wait.
-    var gate: any AvailableConnectionsDelegate {
-        MaximumAvailableConnections(limits.connections + Self.refusedMax, logger: Logger(label: "holdfast-node"))
+    func gate(_ logger: Logger) -> any AvailableConnectionsDelegate {
+        AcceptGate(connectionsMax: limits.connections + Self.refusedMax, logger: logger)
     }
 
     /// Adds a connection; returns the reason if its requests are refused.
@@ -72,6 +72,35 @@ final class Connections: Sendable {
     func close() {
         ending.end()
         for channel in channels.withLock({ Array($0.values) }) { channel.close(promise: nil) }
+    }
+}
+
+/// Stops accepting connections at their limit, and before they use up the process's file descriptors.
+private struct AcceptGate: AvailableConnectionsDelegate {
+    /// The descriptors that are left to the store, etcd, the regions and the control socket.
+    private static let descriptorsReserved = max(32, min(1024, FileDescriptors.limit / 8))
+
+    let connectionsMax: Int
+    let logger: Logger
+    private let messages = Seldom()
+    private var count = 0
+
+    init(connectionsMax: Int, logger: Logger) { (self.connectionsMax, self.logger) = (connectionsMax, logger) }
+
+    mutating func connectionOpened() { count += 1 }
+    mutating func connectionClosed() { count -= 1 }
+
+    func isAcceptingNewConnections() -> Bool {
+        guard count < connectionsMax else { return false }
+        // The server asks again only when a connection closes, so it must accept one in any case.
+        guard count > 0, !FileDescriptors.hasSpare(reserving: Self.descriptorsReserved) else { return true }
+        if messages.turn() != nil {
+            logger.warning(
+                "New connections to the HTTP API wait, because too many files are open; raise 'ulimit -Hn'",
+                metadata: ["holdfast.connections": "\(count)", "holdfast.limit": "\(FileDescriptors.limit)"]
+            )
+        }
+        return false
     }
 }
 

@@ -1,6 +1,8 @@
 #if Etcd
 import ArgumentParser
+import HTTPTransport
 import NIOCore
+import TextFormats
 
 /// The address on which the HTTP API listens.
 struct ListenAddress: Sendable, CustomStringConvertible {
@@ -10,13 +12,16 @@ struct ListenAddress: Sendable, CustomStringConvertible {
 
     /// Parses `HOST:PORT`; an IPv6 address has brackets.
     init(_ text: String) throws {
+        let text = text.trimmingWhitespace
         let colon = text.lastIndex(of: ":") ?? text.endIndex
         let name = text[..<colon]
         let isBracketed = name.hasPrefix("[") && name.hasSuffix("]")
         let host = isBracketed ? name.dropFirst().dropLast() : name
-        guard let port = UInt16(text[colon...].dropFirst()), !host.isEmpty, isBracketed || !host.contains(":") else {
+        guard let port = UInt16(text[colon...].dropFirst()), !host.isEmpty, isBracketed || !host.contains(":"),
+            !text.unicodeScalars.contains(where: \.isBlankOrInvisible)
+        else {
             throw ValidationError(
-                "'\(text)' is not HOST:PORT, such as 127.0.0.1:7001, [::1]:7001 or r1.example.net:7001."
+                "'\(printable(text))' is not HOST:PORT, such as 127.0.0.1:7001, [::1]:7001 or r1.example.net:7001."
             )
         }
         (self.host, self.port) = (String(host), port)

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import Platform
 import TextFormats
 
 struct Append: AsyncParsableCommand {
@@ -12,7 +13,11 @@ struct Append: AsyncParsableCommand {
             one line each, on several lines, or in an array, in UTF-8 or UTF-16.
 
             Each batch is one durable commit. After a failure, earlier batches stay committed, and nothing of the \
-            failed one is queued.
+            failed one is queued. Input from a pipe that was not queued is saved to a file in TMPDIR or /var/tmp, which \
+            the error names. While a pipe is idle, other processes can use the store.
+
+            A queue remembers the writes that 'drain' has removed, and takes them for duplicates. The command then saves \
+            them to such a file and fails. To queue them again, use --as-new.
 
             To run the same input again safely, number the writes: give each object an origin, a sequence, and an \
             incarnation or --incarnation. Writes that were accepted before then count as duplicates, and are not \
@@ -35,8 +40,15 @@ struct Append: AsyncParsableCommand {
     var regions: [RegionID]
     @Option(help: "The incarnation for objects without one.")
     var incarnation: UInt64?
-    @Option(help: "The number of objects in a commit, 1 to \(StoreLimits.callEntriesMax).")
-    var batch = 256
+    @Flag(help: "Ignore origin, incarnation and sequence, and queue every object as a new write.")
+    var asNew = false
+    @Option(
+        help: """
+            The number of objects in a commit, 1 to \(StoreLimits.callEntriesMax) (default: 256, or fewer when the input \
+            pauses).
+            """
+    )
+    var batch: Int?
     @Flag(help: "Print a line for each commit, once it is durable.")
     var printAcks = false
     @Flag(
@@ -55,23 +67,19 @@ struct Append: AsyncParsableCommand {
     @OptionGroup var format: FormatOption
 
     func validate() throws {
-        guard (1...StoreLimits.callEntriesMax).contains(batch) else {
+        guard (1...StoreLimits.callEntriesMax).contains(batch ?? 1) else {
             throw ValidationError("--batch must be 1 to \(StoreLimits.callEntriesMax).")
         }
         guard skipMalformed || rejected == nil else {
             throw ValidationError("--rejected needs --skip-malformed, whose skipped lines it saves.")
         }
+        guard !asNew || incarnation == nil else { throw ValidationError("Give either --as-new or --incarnation.") }
         guard !regions.isEmpty else { throw ValidationError("Name at least one region with --region.") }
         guard Set(regions).count == regions.count else { throw ValidationError("Name each region once.") }
     }
 
     func run() async throws {
-        var source = try ObjectReader(file)
-        let outcome = try await argument.withStore { store in
-            let state = try await store.state()
-            for region in regions { try state.check(region, argument.store) }
-            return try await append(&source, store)
-        }
+        let outcome = try await AppendRun(self, try ObjectReader(file)).run()
         if let file, outcome.read == 0, outcome.malformed == 0 {
             talk("holdfast: The input '\(file)' contains no JSON object, so nothing was queued.")
         }
@@ -84,82 +92,19 @@ struct Append: AsyncParsableCommand {
         }
     }
 
-    private typealias Outcome = (read: UInt64, malformed: UInt64, totals: [AppendCommits.Total])
-
-    private func append(_ source: inout ObjectReader, _ store: StoreAccess) async throws -> Outcome {
-        var read: UInt64 = 0
-        var progress = Progress("writes", total: source.size)
-        var skipped = try SkippedObjects(savingTo: rejected)
-        var units = TimestampUnits()
-        var decoder = InputWrites(incarnation: incarnation)
-        let commits = AppendCommits(
-            AppendCall(store: store, regions: regions, ifEpoch: epoch.ifEpoch, printsAcks: printAcks)
-        )
-        do {
-            while let object = try source.next() {
-                guard let write = try parse(object, &decoder, &skipped, commits) else { continue }
-                units.check(write.timestamp, object)
-                // The size of a call is limited in bytes too, so a batch with large values has fewer writes.
-                if commits.bytes + write.rawBytes > StoreLimits.callBytesMax { try await commits.submit() }
-                commits.add(write, object.place())
-                read += 1
-                progress.note(read, done: source.bytesRead)
-                guard commits.count == batch else { continue }
-                skipped.tell()
-                try await commits.submit()
-            }
-            try await commits.submit()
-            try await commits.finish()
-        } catch {
-            progress.end()
-            // Finish the running commit, so that its outcome is known and its acknowledgement is printed.
-            try? await commits.finish()
-            try? skipped.end()
-            throw error
-        }
-        progress.end()
-        try skipped.end()
-        return (read, skipped.count, commits.totals)
+    /// Saves the input of a pipe after the command line was refused, and returns the error with that file's name.
+    static func savingInput(after error: any Error, _ arguments: [String]) -> any Error {
+        // If an argument names a file, standard input may be that of the calling script.
+        let namesFile = arguments.dropFirst().contains { FileSystem.exists($0) && !FileSystem.isDirectory($0) }
+        guard !namesFile, var source = try? ObjectReader(nil), source.isStream else { return error }
+        var failure = HoldfastTool.failure(for: error)
+        let unqueued = UnqueuedInput()
+        unqueued.addRest(of: &source, hasEntries: false, waits: !arguments.contains("--print-acks"))
+        unqueued.finish(reportingIn: &failure)
+        return failure
     }
 
-    /// Parses an object; returns nil for a malformed one that is skipped.
-    private func parse(
-        _ object: InputObject,
-        _ decoder: inout InputWrites,
-        _ skipped: inout SkippedObjects,
-        _ commits: AppendCommits
-    ) throws -> InputWrite? {
-        let fault: MalformedLine
-        do throws(MalformedLine) {
-            return try decoder.decode(object)
-        } catch {
-            fault = error
-        }
-        // A missing --incarnation affects all lines, so skipping them would skip the whole input.
-        if skipMalformed, !fault.lacksIncarnation, !object.hidesOthers {
-            try skipped.add(object, fault)
-            return nil
-        }
-        let again = commits.goingOn(after: object.place())
-        let advice: String =
-            if fault.lacksIncarnation {
-                "Add --incarnation N to the command, for objects without an incarnation."
-            } else if object.hidesOthers {
-                "Its line has more objects after it, but their start cannot be found, so it cannot be skipped alone. "
-                    + "Correct the line and \(again)."
-            } else {
-                "Correct it and \(again), or skip such lines with --skip-malformed."
-            }
-        let place = object.place(line: fault.line)
-        throw Failure(
-            fault.lacksIncarnation ? .usage : .damaged,
-            code: fault.lacksIncarnation ? "usage" : "malformedLine",
-            "\(place.name): \(fault.reason). Earlier batches are committed; nothing of this batch is. \(advice)",
-            [("line", .unsigned(place.line))] + (place.object.map { [("object", .unsigned($0))] } ?? [])
-        )
-    }
-
-    private func printSummary(_ outcome: Outcome) throws {
+    private func printSummary(_ outcome: AppendRun.Outcome) throws {
         let printer = ListPrinter(format.forList)
         for total in outcome.totals {
             let positions = total.positions

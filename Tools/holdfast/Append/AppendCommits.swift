@@ -1,4 +1,5 @@
 import Holdfast
+import Platform
 import TextFormats
 
 /// Commits batches one after the other, while the next one is read.
@@ -29,30 +30,69 @@ final class AppendCommits {
         var places: [InputPlace] = []
     }
 
-    private var call: AppendCall
-    private var pending: Task<(receipts: [AppendReceipt], isPipeClosed: Bool), any Error>?
-    private(set) var totals: [Total]
-    /// The next batch.
-    private var batch = Batch()
-    private(set) var bytes = 0
+    /// The task of the running commit.
+    typealias Running = Lock<Task<(receipts: [AppendReceipt], isPipeClosed: Bool), any Error>?>
 
-    init(_ call: AppendCall) {
-        self.call = call
+    /// An object of the input, kept until its write is safe, with its index in the batch.
+    private typealias Kept = (index: Int, object: InputObject, isEntry: Bool)
+
+    private var call: AppendCall
+    private let store: AppendStore
+    private let running: Running
+    private let onDuplicateEntry: (InputObject) -> Void
+    private(set) var totals: [Total]
+    /// The next batch, and when its first write was added.
+    private var batch = Batch()
+    private var begunAt: Int64 = 0
+    private(set) var bytes = 0
+    /// The objects of the running or failed commit, and of the next batch.
+    private var kept: (submitted: [Kept], next: [Kept]) = ([], [])
+    /// The number of writes, and the place of the last one, in all submitted and in all finished commits.
+    private var submitted: (count: UInt64, last: InputPlace?) = (0, nil)
+    private var finished: (count: UInt64, last: InputPlace?) = (0, nil)
+
+    /// `onDuplicateEntry`: Gets each entry of a queue that a region has taken for a duplicate.
+    init(
+        _ call: AppendCall,
+        _ store: AppendStore,
+        _ running: Running,
+        onDuplicateEntry: @escaping (InputObject) -> Void
+    ) {
+        (self.call, self.store, self.running, self.onDuplicateEntry) = (call, store, running, onDuplicateEntry)
         totals = call.regions.map { Total(region: $0) }
     }
 
     var count: Int { batch.places.count }
+    /// How long the first write of the next batch has waited.
+    var ageMilliseconds: Int64 { count == 0 ? 0 : System.elapsedMilliseconds - begunAt }
+    /// The number of writes in finished commits.
+    var committed: UInt64 { finished.count }
+    /// The kept objects that are in no finished commit.
+    var uncommitted: [InputObject] { (kept.submitted + kept.next).map(\.object) }
     /// Whether the writes have no identity, so that a second run would queue them twice.
     private var areNew = false
 
-    func add(_ write: InputWrite, _ place: InputPlace) {
+    /// How far the commits have got and how to continue, to follow a colon.
+    var progressText: String {
+        guard let last = finished.last else { return "nothing was queued." }
+        let next =
+            areNew
+            ? "Continue with only the input after it: these writes have no identity, and would be queued twice."
+            : "It is safe to run the same input again."
+        return "\(counted(committed, "write is", "writes are")) queued, through \(last.name.lowercased()). \(next)"
+    }
+
+    /// `isEntry`: Whether the object is an entry of a queue, whose text is kept in any case.
+    func add(_ write: InputWrite, _ object: InputObject, isEntry: Bool, keepsText: Bool) {
+        if count == 0 { begunAt = System.elapsedMilliseconds }
+        if isEntry || keepsText { kept.next.append((count, object, isEntry)) }
         switch write {
         case .known(let write): batch.known.append(write)
         case .new(let write):
             batch.new.append(write)
             areNew = true
         }
-        batch.places.append(place)
+        batch.places.append(object.place())
         bytes += write.rawBytes
     }
 
@@ -67,15 +107,30 @@ final class AppendCommits {
     func submit() async throws {
         try await finish()
         guard count > 0 else { return }
-        pending = Task { [call, batch] in try await call.commit(batch) }
-        (batch, bytes) = (Batch(), 0)
+        let access = try await store.opened()
+        let commit = Task { [call, batch] in try await call.commit(batch, to: access) }
+        running.withLock { $0 = commit }
+        submitted = (submitted.count + UInt64(count), batch.places.last)
+        (batch, bytes, kept) = (Batch(), 0, (kept.next, []))
     }
 
     /// Waits for the running commit.
     func finish() async throws {
-        guard let commit = pending else { return }
-        pending = nil
-        let answer = try await commit.value
+        guard let commit = running.withLock({ $0 }) else { return }
+        defer { running.withLock { $0 = nil } }
+        let answer: (receipts: [AppendReceipt], isPipeClosed: Bool)
+        do {
+            answer = try await commit.value
+        } catch let unprinted as Failure {
+            // The writes are queued, and only their acknowledgement could not be printed.
+            kept.submitted = []
+            throw unprinted
+        }
+        let duplicates = Set(answer.receipts.flatMap(\.duplicates))
+        for item in kept.submitted where item.isEntry && duplicates.contains(item.index) {
+            onDuplicateEntry(item.object)
+        }
+        (kept.submitted, finished) = ([], submitted)
         if answer.isPipeClosed { call.printsAcks = false }
         for index in totals.indices { totals[index].add(answer.receipts[index]) }
     }
@@ -83,7 +138,6 @@ final class AppendCommits {
 
 /// How the batches are appended.
 struct AppendCall: Sendable {
-    var store: StoreAccess
     var regions: [RegionID]
     var ifEpoch: UInt64?
     /// Whether acknowledgements are printed; set to false when the reader closes the pipe, while the appends continue.
@@ -91,7 +145,8 @@ struct AppendCall: Sendable {
 
     /// Appends the writes, and prints the acknowledgements at once, because the writer of the input may wait for them.
     fileprivate func commit(
-        _ batch: AppendCommits.Batch
+        _ batch: AppendCommits.Batch,
+        to store: StoreAccess
     ) async throws -> (receipts: [AppendReceipt], isPipeClosed: Bool) {
         let places = batch.places
         do {
@@ -112,9 +167,7 @@ struct AppendCall: Sendable {
                 : " Run only the input after them: these writes have no identity, and would be queued twice."
             throw failure
         } catch let error as HoldfastError {
-            // End the process at once, because the writer of the input may wait for this acknowledgement.
-            await store.close()
-            HoldfastTool.end(with: named(error.at(StoreLocation(store.path).store), places, areNew: !batch.new.isEmpty))
+            throw named(error.at(StoreLocation(store.path).store), places, areNew: !batch.new.isEmpty)
         }
     }
 
@@ -133,6 +186,9 @@ struct AppendCall: Sendable {
                 "It differs from \(places[earlier].name.lowercased())"
             default: words
             }
+        }
+        if error.code == .full, error.field != "disk", error.field != "fileSize" {
+            named.message += " 'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
         }
         if error.code == .outcomeUnknown {
             let those = first == last ? "\(first.name) is" : "\(Self.range(first, last)) are"

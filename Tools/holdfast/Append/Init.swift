@@ -1,6 +1,7 @@
 import ArgumentParser
 import Holdfast
 import Platform
+import ToolOptions
 
 /// The option `--overflow`: what an append does that would exceed a queue's limit.
 enum OverflowArgument: String, CaseIterable, ExpressibleByArgument, Sendable {
@@ -44,16 +45,21 @@ struct Init: AsyncParsableCommand {
         }
     )
     var tiers: [[RegionID]] = []
-    @Option(help: "How long a region may be silent before it becomes suspect.")
-    var suspectAfterMs: Int64 = 15_000
+    @Option(
+        help: ArgumentHelp(
+            "How long a region may be silent before it becomes suspect; without a unit, in milliseconds.",
+            valueName: "duration"
+        )
+    )
+    var suspectAfterMs = NumberOrDuration<1>(milliseconds: 15_000)
     @Option(help: ArgumentHelp("Turn leases of this length on: see 'region lease'.", valueName: "duration"))
     var lease: LengthOfTime?
     @Option(help: "The number of events that the history keeps; 0: none.")
     var historyCapacity = 256
     @Option(help: "The most entries in each queue.")
     var limitEntries: UInt64?
-    @Option(help: "The most bytes in each queue, as stored.")
-    var limitBytes: UInt64?
+    @Option(help: ArgumentHelp("The most bytes in each queue, as stored, such as 10GiB.", valueName: "size"))
+    var limitBytes: ByteCount?
     @Option(help: "What an append does that would exceed a limit: reject or dropOldest.")
     var overflow = OverflowArgument.reject
     @OptionGroup var format: FormatOption
@@ -65,12 +71,12 @@ struct Init: AsyncParsableCommand {
             local: local,
             regions: regions,
             tiers: tiers,
-            suspectAfterMilliseconds: suspectAfterMs,
+            suspectAfterMilliseconds: suspectAfterMs.milliseconds,
             historyCapacity: historyCapacity
         )
         configuration.firstPrimary = primary
         configuration.leaseMilliseconds = lease.map { Int64(clamping: $0.milliseconds) }
-        let limits = QueueLimits(entriesMax: limitEntries, bytesMax: limitBytes, overflow: overflow.policy)
+        let limits = QueueLimits(entriesMax: limitEntries, bytesMax: limitBytes?.bytes, overflow: overflow.policy)
         let controller = try await RegionFailoverController.create(
             at: store,
             configuration: configuration,

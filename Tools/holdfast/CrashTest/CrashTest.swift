@@ -4,6 +4,7 @@ import Glibc
 import Holdfast
 import Platform
 import TextFormats
+import ToolOptions
 
 struct CrashTest: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
@@ -35,8 +36,8 @@ struct CrashTest: AsyncParsableCommand {
 
     @Argument(help: ArgumentHelp("A directory on the disk to test.", valueName: "dir"), completion: .directory)
     var directory: String
-    @Option(help: "The duration of the test; 60 if neither this nor --rounds is given.")
-    var seconds: UInt32?
+    @Option(help: "The duration of the test, such as 600 or 10min; 60 if neither this nor --rounds is given.")
+    var seconds: NumberOrDuration<1000>?
     @Option(help: "The number of processes to start and kill.")
     var rounds: UInt32?
     @Option(help: "The seed for the operations and the times of the kills; default: random.")
@@ -49,7 +50,9 @@ struct CrashTest: AsyncParsableCommand {
     @Flag(help: .hidden) var workerEmpties = false
 
     func validate() throws {
-        guard rounds != 0, seconds != 0 else { throw ValidationError("--rounds and --seconds must be at least 1.") }
+        guard rounds != 0, seconds?.milliseconds ?? 1 > 0 else {
+            throw ValidationError("--rounds and --seconds must be at least 1.")
+        }
     }
 
     func run() async throws {
@@ -65,20 +68,15 @@ struct CrashTest: AsyncParsableCommand {
             ).run()
         }
         let isNew = try makeDirectory()
-        let isInterrupted = Lock(false)
-        let signals = await Signals([SIGINT, SIGTERM])
-        let listener = Task {
-            for await _ in signals.numbers { isInterrupted.withLock { $0 = true } }
-        }
-        defer { listener.cancel() }
+        let interruption = await Interruption()
         let end = CrashRun.End(
             rounds: rounds.map { UInt64($0) },
-            milliseconds: seconds.map { Int64($0) * 1000 } ?? (rounds == nil ? 60_000 : nil)
+            milliseconds: seconds?.milliseconds ?? (rounds == nil ? 60_000 : nil)
         )
         let chosen = seed ?? UInt64.random(in: 0...UInt64(UInt32.max))
         var run = CrashRun(directory, seed: chosen, end)
         do {
-            try run.run { isInterrupted.withLock { $0 } }
+            try run.run { interruption.signal != nil }
         } catch {
             guard let reason = CrashRun.fullDisk(error) else { throw error }
             // A store cut off by a full disk has no use, and takes up space.
@@ -92,6 +90,8 @@ struct CrashTest: AsyncParsableCommand {
         }
         if run.violations.isEmpty, !keep { remove(run, isNew) }
         try tell(run, chosen)
+        guard let signal = interruption.signal else { return }
+        throw Interrupted(by: signal, "the result covers only \(counted(run.rounds, "round")). Run the test again.")
     }
 
     /// Creates the directory if necessary; returns whether it did.

@@ -3,7 +3,7 @@ import Holdfast
 import TextFormats
 
 extension DeadLetterQueue {
-    struct Drop: AsyncParsableCommand {
+    struct Drop: AsyncParsableCommand, Interruptible {
         static let configuration = CommandConfiguration(
             commandName: "drop",
             abstract: "Discard dead letters: their region will not receive them from this store.",
@@ -26,6 +26,10 @@ extension DeadLetterQueue {
 
         func validate() throws { try selection.checkGiven() }
 
+        var afterInterruption: String? {
+            yes ? "Some dead letters may have been dropped. 'holdfast dlq list' shows those that are left." : nil
+        }
+
         func run() async throws {
             guard yes else { return try printPlan() }
             let (dropped, left) = try await argument.withStore { store in
@@ -41,7 +45,7 @@ extension DeadLetterQueue {
 
         private func printPlan() throws {
             var found: Set<UInt64> = []
-            try StoreReader.open(argument.store).eachDeadLetter(region, selection.selection) {
+            try argument.openReader().eachDeadLetter(region, selection.selection) {
                 found.insert($0.position)
             }
             try selection.checkFound(found, region, argument.store)

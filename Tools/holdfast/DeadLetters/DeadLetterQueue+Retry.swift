@@ -3,7 +3,7 @@ import Holdfast
 import TextFormats
 
 extension DeadLetterQueue {
-    struct Retry: AsyncParsableCommand {
+    struct Retry: AsyncParsableCommand, Interruptible {
         static let configuration = CommandConfiguration(
             commandName: "retry",
             abstract: "Move dead letters back to the end of the queue.",
@@ -35,6 +35,10 @@ extension DeadLetterQueue {
         func validate() throws {
             try selection.checkGiven()
             if dropReplaced, force { throw ValidationError("Give only one of --drop-replaced and --force.") }
+        }
+
+        var afterInterruption: String? {
+            "Each dead letter is either queued again or still parked. 'holdfast dlq list' shows those that are left."
         }
 
         func run() async throws {

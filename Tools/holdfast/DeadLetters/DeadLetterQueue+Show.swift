@@ -25,7 +25,7 @@ extension DeadLetterQueue {
         @OptionGroup var format: FormatOption
 
         func run() throws {
-            let reader = try StoreReader.open(argument.store)
+            let reader = try argument.openReader()
             guard let letter = try reader.deadLetters(region, .positions([position]), from: position).letters.first
             else {
                 var missing = Selection()

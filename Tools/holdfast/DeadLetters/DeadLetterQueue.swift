@@ -90,7 +90,7 @@ struct DeadLetterQueue: ParsableCommand {
         }
 
         func print(_ values: ValueForm, _ format: Format) throws {
-            let reader = try StoreReader.open(argument.store)
+            let reader = try argument.openReader()
             let known = try reader.regions()
             for region in regions where !known.contains(region) {
                 throw HoldfastError.unknownRegion(region).at(argument.store)

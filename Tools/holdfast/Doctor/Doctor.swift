@@ -20,6 +20,7 @@ struct Doctor: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
+        argument.waitForReplica()
         let store = argument.store
         guard FileSystem.exists(store + "/data.mdb") else {
             throw HoldfastError(code: .notFound, message: "'\(store)/data.mdb' does not exist.").at(store)

@@ -4,7 +4,7 @@ import Holdfast
 import StoreTools
 import TextFormats
 
-struct Dump: ParsableCommand {
+struct Dump: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(
         commandName: "dump",
         abstract: "Print the whole content of a store as JSON lines.",
@@ -37,10 +37,15 @@ struct Dump: ParsableCommand {
         }
     }
 
+    var afterInterruption: String? {
+        "The store is unchanged. The output is incomplete, and 'load' refuses it. Run the command again."
+    }
+
     func run() throws {
         let closed =
             consistent ? try ClosedStore(argument.store, otherwise: ", or dump without --consistent.") : nil
         defer { withExtendedLifetime(closed) {} }
+        let staleness = consistent ? nil : argument.path.waitForReplica(milliseconds: 30_000)
         let reader = try closed?.reader ?? StoreReader.open(argument.store)
         let header = try reader.dumpHeader(withRows: !entriesOnly)
         var printer = DumpPrinter(entriesOnly: entriesOnly)
@@ -55,6 +60,7 @@ struct Dump: ParsableCommand {
             try? printer.flush()
             throw error
         }
+        try staleness?.throwIfTemporary("The dump")
     }
 
     /// Prints the entries of a region; returns the positions that were acknowledged before they could be read.

@@ -4,7 +4,7 @@ import Holdfast
 import StoreTools
 import TextFormats
 
-struct Load: ParsableCommand {
+struct Load: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(
         commandName: "load",
         abstract: "Create a new store from the output of 'dump'.",
@@ -12,7 +12,7 @@ struct Load: ParsableCommand {
             The new store has a new identity; everything else is as in the dump. The store is marked incomplete until \
             the trailer has been read and verified, so no command opens it before. If the load fails, the store is \
             removed. After the trailer, only blank lines may follow. The dump may be in UTF-16, have other line ends, \
-            or be reformatted by 'jq .' or 'jq -s .', because the digest covers the content.
+            or have passed through another JSON program, such as jq, because the digest covers the content.
 
             Examples:
               holdfast load ./new-store store.jsonl
@@ -28,17 +28,21 @@ struct Load: ParsableCommand {
 
     func validate() throws { try checkPath(store) }
 
+    var afterInterruption: String? {
+        Interruption.leftIncomplete(store)
+    }
+
     func run() throws {
         var objects = try ObjectReader(file, areCommands: true)
         var loader: StoreLoader?
-        var digest = LineDigest()
+        var digest = DumpDigest()
         var line: UInt64 = 0
         var last: (region: RegionID, origin: RegionID)?
         while let object = try objects.next() {
             line = object.line
             if let fault = object.fault { throw malformed(line, fault) }
             if try loader?.takeEntry(object, &last) == true {
-                digest.take(Array(object.text))
+                digest.take(object)
                 continue
             }
             guard let json = try? JSON(object), let members = json.members else {
@@ -49,11 +53,9 @@ struct Load: ParsableCommand {
             if members["trailer"] != nil {
                 guard let loader else { break }
                 try checkEnd(&objects)
-                return try finish(loader, members, digest.text, line)
+                return try finish(loader, members, digest, line)
             }
-            // An object of an array, or over several lines, has other white space than the printed line, so encode it
-            // again.
-            digest.take(object.isAlone ? Array(object.text) : Array(json.line.utf8))
+            digest.take(object)
             do {
                 if let loader {
                     try loader.take(members, object)
@@ -76,10 +78,14 @@ struct Load: ParsableCommand {
         throw malformed(object.line, "it follows the trailer, which must be the last line; load one dump at a time")
     }
 
-    private func finish(_ loader: StoreLoader, _ members: [String: JSON], _ digest: String, _ line: UInt64) throws {
-        guard members["digest"]?.stringValue == digest, members["entries"]?.unsignedValue == loader.entries
+    private func finish(_ loader: StoreLoader, _ members: [String: JSON], _ digest: DumpDigest, _ line: UInt64) throws {
+        guard digest.matches(members["digest"]?.stringValue), members["entries"]?.unsignedValue == loader.entries
         else {
-            throw malformed(line, "its count or digest does not match the lines before it")
+            throw malformed(
+                line,
+                "its count or digest does not match the lines before it. If another program has processed the dump, "
+                    + "it may have rounded numbers above 2^53: load the original"
+            )
         }
         guard members["trailer"]?.stringValue == "holdfast", case .array(let ranges)? = members["acknowledgedMeanwhile"]
         else { throw malformed(line, "it is not the trailer of a dump") }

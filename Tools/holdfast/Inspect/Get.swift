@@ -29,7 +29,7 @@ struct Get: ParsableCommand {
     }
 
     func run() throws {
-        let reader = try StoreReader.open(argument.store)
+        let reader = try argument.openReader()
         let (row, beyond) = try reader.look(at: region) { (view, row) throws(HoldfastError) in
             (row, try view.blockBeyond(row))
         }

@@ -20,7 +20,7 @@ struct History: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        let events = try StoreReader.open(argument.store).look { (view) throws(HoldfastError) in try view.longHistory()
+        let events = try argument.openReader().look { (view) throws(HoldfastError) in try view.longHistory()
         }
         let printer = ListPrinter(format.forList)
         for (number, event) in events {

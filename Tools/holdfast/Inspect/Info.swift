@@ -34,7 +34,7 @@ struct Info: ParsableCommand {
 
     func run() throws {
         guard format != .prometheus else { return try printMetrics() }
-        let reader = try StoreReader.open(argument.store)
+        let reader = try argument.openReader()
         let (state, size) = (try reader.state(), try reader.size())
         let (superblock, machine) = (state.superblock, state.machine)
         let user = try DirectoryLock.user(of: argument.store)
@@ -60,7 +60,7 @@ struct Info: ParsableCommand {
     }
 
     private func printMetrics() throws {
-        let reader = try StoreReader.open(argument.store)
+        let reader = try argument.openReader()
         let (size, user) = (try reader.size(), try DirectoryLock.user(of: argument.store))
         let exposition = try reader.look { (view) throws(HoldfastError) in
             StoreExposition(

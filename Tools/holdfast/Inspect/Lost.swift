@@ -28,7 +28,7 @@ struct Lost: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        let reader = try StoreReader.open(argument.store)
+        let reader = try argument.openReader()
         let printer = ListPrinter(format.forList)
         var damaged: (count: UInt64, first: String)?
         try reader.ledger(of: region) { item in

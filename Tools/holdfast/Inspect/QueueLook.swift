@@ -62,7 +62,8 @@ extension QueueLook {
 
     /// Adds what only the store's service knows; without an answer, the numbers from the files are still right.
     mutating func askService(in directory: String) {
-        guard let client = try? ControlClient(in: directory, within: 500, store: { [store] in store }),
+        guard
+            let client = try? ControlClient(in: directory, within: 500, isOperator: true, store: { [store] in store }),
             let health = try? client.ask(ControlMessage("health"), within: 500)
         else { return }
         for row in (try? health.members.required("regions", [Members].self)) ?? [] {

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import ToolOptions
 
 struct Queues: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -57,6 +58,7 @@ struct Queues: ParsableCommand {
     }
 
     func run() throws {
+        argument.waitForReplica()
         guard !watch else {
             return try QueueWatch(
                 store: argument.given,

@@ -57,7 +57,7 @@ struct Records: ParsableCommand {
     }
 
     func run() throws {
-        let reader = try StoreReader.open(argument.store)
+        let reader = try argument.openReader()
         let (now, rows) = try reader.look { (view) throws(HoldfastError) in
             // Entries can be listed even if the controller's rows are damaged.
             let stored = (try? view.machine().time) ?? Timestamp(milliseconds: 0)

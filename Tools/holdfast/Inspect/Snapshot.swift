@@ -20,7 +20,7 @@ struct Snapshot: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        let state = try StoreReader.open(argument.store).state()
+        let state = try argument.openReader().state()
         let machine = state.machine
         let regions = state.regions.map { JSON.object(machine.fields($0.status, $0.queue, now: state.now).members) }
         try Format.json.print([

@@ -3,12 +3,13 @@ import Holdfast
 import Platform
 import StoreTools
 
-struct Backup: ParsableCommand {
+struct Backup: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(
         commandName: "backup",
         abstract: "Copy a store, which may be in use, to a backup: synced, then verified.",
         discussion: """
-            The backup has the store's state as of one commit. Meanwhile a read transaction is open, so the file of a \
+            The backup has the store's state as of one commit, with every write that was acknowledged before the \
+            command began. If a running replica cannot confirm that, the backup is made, but the exit code is 75. Meanwhile a read transaction is open, so the file of a \
             store that is being written can grow. The backup has no free pages. The command succeeds only after the \
             files and their directory are synced and a full check finds no error. If the command is killed, it leaves \
             no backup or an incomplete one, which every command refuses: remove its directory, and run the command \
@@ -28,7 +29,12 @@ struct Backup: ParsableCommand {
     var to: String
     @OptionGroup var format: FormatOption
 
+    var afterInterruption: String? {
+        Interruption.leftIncomplete(to)
+    }
+
     func run() throws {
+        let staleness = argument.waitForReplica(milliseconds: 30_000)
         // Open the source first, so that a missing store creates no directory.
         let reader = try StoreReader.open(argument.store)
         try checkNewDirectory(to)
@@ -49,6 +55,7 @@ struct Backup: ParsableCommand {
             Field(text: "file size", "\(bytesText(report.before)) -> \(bytesText(report.after))"),
             Field("verified", true, "synced, and every checksum, position, counter and chain is correct"),
         ])
+        try staleness?.throwIfTemporary("The backup")
     }
 }
 
@@ -58,8 +65,14 @@ func showingProgress<Value>(
 ) throws(HoldfastError) -> Value {
     var progress = Progress("rows")
     defer { progress.end() }
-    return try body { done, total in progress.note(UInt64(clamping: done), done: done, of: total) }
+    return try body { done, total in
+        progress.note(UInt64(clamping: done), done: done, of: total)
+        rowProgress.withLock { $0 = (done, total) }
+    }
 }
+
+/// The last progress of ``showingProgress(_:)``, for the report after a signal.
+let rowProgress = Lock<(done: Int64, total: Int64)?>(nil)
 
 extension StoreCompact.Report {
     var before: UInt64 { UInt64(max(0, bytesBefore)) }

@@ -26,6 +26,7 @@ struct Check: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
+        if level == .quick { argument.path.waitForReplica() }
         let lock =
             level == .quick ? nil : try ClosedStore.lock(argument.store, otherwise: ", or check it with --level quick.")
         defer { withExtendedLifetime(lock) {} }

@@ -3,7 +3,7 @@ import Holdfast
 import Platform
 import StoreTools
 
-struct Compact: ParsableCommand {
+struct Compact: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(
         commandName: "compact",
         abstract: "Rewrite a store's file without free space, and merge small blocks.",
@@ -44,11 +44,16 @@ struct Compact: ParsableCommand {
         guard level.map({ (1...19).contains($0) }) ?? true else { throw ValidationError("--level must be 1 to 19.") }
     }
 
+    var afterInterruption: String? {
+        to.map(Interruption.leftIncomplete)
+            ?? "The store is complete, in its old or its new file. Run the command again."
+    }
+
     func run() throws {
         if inPlace, !yes { return try printPlan() }
         if let to {
             // Open the source first, so that a missing store creates no directory.
-            _ = try StoreReader.open(argument.store)
+            _ = try argument.openReader()
             try checkNewDirectory(to)
         }
         var rewriting = Rewriting()

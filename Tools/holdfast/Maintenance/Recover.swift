@@ -3,7 +3,7 @@ import Holdfast
 import StoreTools
 import TextFormats
 
-struct Recover: ParsableCommand {
+struct Recover: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(
         commandName: "recover",
         abstract: "Create a new store from the readable data of a damaged one.",
@@ -41,6 +41,10 @@ struct Recover: ParsableCommand {
     )
     var queues: [QueueOwner] = []
     @OptionGroup var format: FormatOption
+
+    var afterInterruption: String? {
+        Interruption.leftIncomplete(to)
+    }
 
     func run() throws {
         try checkNewDirectory(to)

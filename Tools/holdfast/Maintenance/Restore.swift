@@ -2,7 +2,7 @@ import ArgumentParser
 import Holdfast
 import StoreTools
 
-struct Restore: ParsableCommand {
+struct Restore: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(
         commandName: "restore",
         abstract: "Create a new store from a backup, with a new identity, and verify it.",
@@ -43,6 +43,10 @@ struct Restore: ParsableCommand {
     func validate() throws {
         try checkPath(backup, "The backup's directory")
         try checkPath(to)
+    }
+
+    var afterInterruption: String? {
+        yes ? Interruption.leftIncomplete(to) : nil
     }
 
     func run() throws {

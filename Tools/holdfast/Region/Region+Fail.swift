@@ -3,7 +3,7 @@ import Holdfast
 import TextFormats
 
 extension Region {
-    struct Fail: AsyncParsableCommand {
+    struct Fail: AsyncParsableCommand, Interruptible {
         static let configuration = CommandConfiguration(
             commandName: "fail",
             abstract: "Declare the acting primary failed, and promote the next region.",
@@ -46,6 +46,10 @@ extension Region {
             }
             guard force, successor == nil else { return }
             throw ValidationError("--force needs --to, the region that leads then.")
+        }
+
+        var afterInterruption: String? {
+            Region.afterInterruptedChange
         }
 
         func run() async throws {

@@ -12,7 +12,8 @@ extension Region {
             discussion: """
                 The command has HOLDFAST_PRIMARY and HOLDFAST_EPOCH in its environment. If it fails, or takes more than a \
                 minute, it runs again after a second, always for the newest lead. This only reads the store, and goes on \
-                while its service restarts.
+                while its service restarts. Standard error says when the service has stopped or a replica has lost its log, \
+                since the last lead can then be outdated. Processes that the command starts in the background keep running.
 
                 Example:
                   holdfast region follow ./store --exec 'ln -sf $HOLDFAST_PRIMARY.conf primary.conf && nginx -s reload'
@@ -31,7 +32,8 @@ extension Region {
         }
 
         func run() async throws {
-            var (lead, followed, left) = (try read(), Lead?.none, count ?? .max)
+            var (lead, followed, left) = (try Self.lead(in: path.openReader()), Lead?.none, count ?? .max)
+            var service = ServiceState(isExpected: StoreLocation(path.given).isReplica)
             while true {
                 if lead != followed, await follow(lead) {
                     let isJSON = format.format == .json || format.format == .jsonl
@@ -40,38 +42,52 @@ extension Region {
                     (followed, left) = (lead, left - 1)
                     if left == 0 { return }
                 }
-                lead = next(after: lead, waits: lead == followed)
+                lead = next(after: lead, waits: lead == followed, &service)
             }
         }
 
         /// The lead in the store's files.
-        private func read() throws -> Lead {
-            Lead(try FailoverMachine(restoring: try StoreReader.open(path.store).state().machine))
+        private static func lead(in reader: StoreReader) throws -> Lead {
+            Lead(try FailoverMachine(restoring: try reader.state().machine))
         }
 
         /// The lead after a change or after some time; the same one while the store cannot be read.
-        private func next(after lead: Lead, waits: Bool) -> Lead {
+        private func next(after lead: Lead, waits: Bool, _ service: inout ServiceState) -> Lead {
             if !waits { System.sleep(milliseconds: 1000) }
-            let request = ControlMessage("lead", ["after": lead.epoch, "waitMs": waits ? 30_000 : 0])
-            let client = try? ControlClient(in: StoreLocation(path.given).socket, within: 1000) {
-                () throws(HoldfastError) in
-                try StoreReader.open(path.store).superblock().store
+            var reason = "No service has the store open."
+            do throws(HoldfastError) {
+                if let client = try StoreLocation(path.given).connect(within: Self.answerMilliseconds) {
+                    // A replica answers 'lead' from its own state, even if it is cut off from the log.
+                    if client.isReplica { _ = try client.ask(ControlMessage("look"), within: Self.answerMilliseconds) }
+                    service.answers()
+                    let request = ControlMessage(
+                        "lead",
+                        ["after": lead.epoch, "waitMs": waits ? Self.answerMilliseconds : 0]
+                    )
+                    return try client.ask(request, within: 2 * Self.answerMilliseconds).read(Lead.init)
+                }
+            } catch {
+                let hasEnded = error.code == .closed || error.code == .outcomeUnknown
+                reason = hasEnded ? "The service has stopped, or does not answer." : error.message
             }
-            if let next = try? client?.ask(request, within: 40_000).read(Lead.init) { return next }
+            service.isAway(reason, lead)
             if waits { System.sleep(milliseconds: 250) }
-            return (try? read()) ?? lead
+            return (try? Self.lead(in: StoreReader.open(path.store))) ?? lead
         }
+
+        private static let answerMilliseconds: Int64 = 5000
 
         /// Runs the command; false if it has failed.
         private func follow(_ lead: Lead) async -> Bool {
             guard let exec else { return true }
             let added = ["HOLDFAST_PRIMARY": lead.region.rawValue, "HOLDFAST_EPOCH": "\(lead.epoch)"]
-            let command = ShellCommand(
+            var command = ShellCommand(
                 exec,
                 environment: ProcessInfo.processInfo.environment.merging(added) { $1 },
                 input: []
             )
-            let running = Task { try await command.run() }
+            command.showsBackgroundErrors = true
+            let running = Task { [command] in try await command.run() }
             let limit = Task {
                 try await Task.sleep(for: .seconds(60))
                 running.cancel()
@@ -91,5 +107,31 @@ extension Region {
             )
             return false
         }
+    }
+}
+
+/// Reports on standard error when the service that `region follow` asks goes away, and when it is back.
+private struct ServiceState {
+    /// Whether there should be a service; a standalone store can also be used without one.
+    var isExpected: Bool
+    private var isStale = false
+
+    init(isExpected: Bool) { self.isExpected = isExpected }
+
+    mutating func answers() {
+        if isStale { report("The service answers again, and the lead is current.", isStale: false) }
+        isExpected = true
+    }
+
+    mutating func isAway(_ reason: String, _ lead: Lead) {
+        guard isExpected, !isStale else { return }
+        let last = "'\(lead.region)' in epoch \(lead.epoch)"
+        report("\(reason) The last lead, \(last), may be stale until the service is back.", isStale: true)
+    }
+
+    private mutating func report(_ text: String, isStale: Bool) {
+        self.isStale = isStale
+        let object = JSON.object([("stale", isStale.json), ("message", text.json)])
+        talk(HoldfastTool.takesText ? "holdfast: \(printable(text))" : object.line)
     }
 }

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import ToolOptions
 
 extension Region {
     struct LeaseTime: AsyncParsableCommand {
@@ -26,7 +27,7 @@ extension Region {
                 let milliseconds = length.most.map { Int64(clamping: $0.milliseconds) }
                 _ = try await argument.withStore { store in try await store.execute(.setLease(milliseconds)) }
             }
-            let machine = try StoreReader.open(argument.store).state().machine
+            let machine = try argument.openReader().state().machine
             let (lease, wait) = (machine.configuration.leaseMilliseconds, machine.leases.waitMilliseconds)
             try format.forObject.print([
                 Field("leaseMs", lease, as: "lease", lease.map(durationText) ?? "none"),

@@ -1,6 +1,7 @@
 import ArgumentParser
 import Holdfast
 import TextFormats
+import ToolOptions
 
 extension Region {
     struct Limits: AsyncParsableCommand {
@@ -144,7 +145,7 @@ extension Region {
         // MARK: Showing
 
         private func show() throws {
-            let (state, total) = try StoreReader.open(argument.store).look { (view) throws(HoldfastError) in
+            let (state, total) = try argument.openReader().look { (view) throws(HoldfastError) in
                 (try StoreState(view), try view.totalLimits())
             }
             try state.check(region, argument.store)

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import ToolOptions
 
 extension Region {
     struct Pause: AsyncParsableCommand {

@@ -20,7 +20,7 @@ extension Region {
         @OptionGroup var format: FormatOption
 
         func run() throws {
-            let state = try StoreReader.open(path.store).state()
+            let state = try path.openReader().state()
             let plan: FailoverPlan
             do throws(FailoverError) {
                 plan = try state.plan()

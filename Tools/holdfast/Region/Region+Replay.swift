@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import ToolOptions
 
 /// The option `--exhausted`: what happens to an entry after the last allowed attempt.
 enum ExhaustionArgument: String, CaseIterable, ExpressibleByArgument, Sendable {
@@ -104,7 +105,7 @@ extension Region {
                     return settings
                 }
             } else {
-                settings = try StoreReader.open(argument.store).look(at: region) { (view, _) throws(HoldfastError) in
+                settings = try argument.openReader().look(at: region) { (view, _) throws(HoldfastError) in
                     try view.replaySettings(region)
                 }
             }

@@ -22,7 +22,7 @@ extension Region {
         @OptionGroup var format: FormatOption
 
         func run() throws {
-            let state = try StoreReader.open(argument.store).state()
+            let state = try argument.openReader().state()
             try state.check(region, argument.store)
             let printer = ListPrinter(format.forList)
             for (status, queue) in state.regions where region == nil || status.region == region {

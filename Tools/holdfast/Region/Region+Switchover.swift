@@ -1,9 +1,10 @@
 import ArgumentParser
 import Holdfast
 import TextFormats
+import ToolOptions
 
 extension Region {
-    struct Switchover: AsyncParsableCommand {
+    struct Switchover: AsyncParsableCommand, Interruptible {
         static let configuration = CommandConfiguration(
             commandName: "switchover",
             abstract: "Move the lead to a live region, without losing a write.",
@@ -29,6 +30,10 @@ extension Region {
         )
         var within: LengthOfTime?
         @OptionGroup var epoch: EpochOption
+
+        var afterInterruption: String? {
+            Region.afterInterruptedChange
+        }
 
         func run() async throws {
             try await target.promote(

@@ -86,3 +86,8 @@ struct Region: ParsableCommand {
         }
     }
 }
+
+extension Region {
+    static let afterInterruptedChange =
+        "The change of the primary may have begun, and can still complete. 'holdfast region status' shows its state."
+}

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import Platform
 import TextFormats
 
 struct Drain: AsyncParsableCommand {
@@ -15,7 +16,8 @@ struct Drain: AsyncParsableCommand {
 
             Entries are removed in steps of about 16 MiB. If the command ends early, it reports which entries have \
             left the queue. If the reader closes the pipe, the current step stays queued, so do not pipe into 'head'; \
-            use --max.
+            use --max. A terminal or /dev/null cannot keep the entries, so such an output needs --yes. A program that \
+            has read entries from the pipe has the only copy: a file is the safest output.
 
             SIGINT, SIGTERM and SIGHUP end the command after the current step. If the output is not being read, a \
             second signal, at least 0.2 s later, ends the command at once, and the step stays queued.
@@ -32,6 +34,8 @@ struct Drain: AsyncParsableCommand {
     var max: UInt64?
     @Option(help: "How values are printed: hex, base64 or utf8.")
     var values = ValueForm.base64
+    @Flag(help: "Remove the entries even if the output is a terminal or another device, which does not keep them.")
+    var yes = false
     @OptionGroup var format: FormatOption
 
     private static let stepEntriesMax: UInt64 = 65_536
@@ -43,6 +47,14 @@ struct Drain: AsyncParsableCommand {
     }
 
     func run() async throws {
+        guard yes || !File.standardOutput.isCharacterDevice else {
+            throw Failure(
+                .usage,
+                "The output is a terminal or another device, so the entries would be gone for good. Nothing was removed. "
+                    + "Write them to a file, read them with 'holdfast records', or add --yes to discard them.",
+                next: Advice.typed() + " > \(region).jsonl"
+            )
+        }
         let output = Output()
         let printer = ListPrinter(format.format ?? .jsonl, to: output)
         let signals = await DrainSignals(region)
@@ -148,12 +160,13 @@ struct Drain: AsyncParsableCommand {
             if account.printing == nil { failure.message += " The output may end with a part of the next line." }
             failure.add([("message", .string(failure.message))] + account.members)
             return failure
-        case let closed as ClosedPipe:
-            talk(
-                "holdfast: Standard output was closed before all entries were read. Region \(region): "
-                    + "\(account.sentence)"
+        case is ClosedPipe:
+            return Failure(
+                .ioFailed,
+                code: "outputClosed",
+                "Standard output was closed before all entries were read. Region \(region): \(account.sentence)",
+                account.members
             )
-            return closed
         default: return error
         }
     }

@@ -1,13 +1,6 @@
-import Glibc
 import Holdfast
 import Platform
 import TextFormats
-
-/// The end of a verb by a signal, with a report of what the verb has done.
-struct Interrupted: Error {
-    var signal: CInt
-    var failure: Failure
-}
 
 /// Signal handling for `drain`, which must report the entries that have left the queue.
 ///
@@ -28,12 +21,9 @@ final class DrainSignals: Sendable {
     private let state = Lock(State())
     private let signals: Signals
 
-    private static let names = [SIGHUP: "SIGHUP", SIGINT: "SIGINT", SIGTERM: "SIGTERM"]
-
-    /// Starts to handle the signals; a signal that is ignored, as under `nohup`, stays ignored.
     init(_ region: RegionID) async {
         self.region = region
-        signals = await Signals(Self.names.keys.filter { !System.isIgnored(signal: $0) })
+        signals = await Signals(Interruption.signals)
         // This task runs until the process ends, because the drain can block on its output.
         Task { for await number in signals.numbers { obey(number) } }
     }
@@ -46,7 +36,7 @@ final class DrainSignals: Sendable {
                 return
             }
             state.second = number
-            if !state.isTaking { end(number, state) }
+            if !state.isTaking { Interruption.end(with: interrupted(number, state)) }
         }
     }
 
@@ -82,7 +72,7 @@ final class DrainSignals: Sendable {
     func ended() {
         state.withLock { state in
             state.isTaking = false
-            if let second = state.second { end(second, state) }
+            if let second = state.second { Interruption.end(with: interrupted(second, state)) }
         }
     }
 
@@ -93,24 +83,7 @@ final class DrainSignals: Sendable {
         }
     }
 
-    /// Reports what happened to the entries, and ends the process.
-    private func end(_ number: CInt, _ state: State) -> Never {
-        // If standard error is not being read either, let one more signal end the process during the report.
-        if !File.standardError.takesMore {
-            for signal in Self.names.keys { System.letThrough(signal: signal) }
-        }
-        HoldfastTool.end(with: interrupted(number, state))
-    }
-
     private func interrupted(_ number: CInt, _ state: State) -> Interrupted {
-        Interrupted(
-            signal: number,
-            failure: Failure(
-                .other,
-                code: "interrupted",
-                "Interrupted by \(Self.names[number] ?? "signal \(number)"): \(state.account.sentence)",
-                [("region", region.json)] + state.account.members
-            )
-        )
+        Interrupted(by: number, state.account.sentence, [("region", region.json)] + state.account.members)
     }
 }

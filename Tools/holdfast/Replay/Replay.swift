@@ -3,6 +3,7 @@ import Glibc
 import Holdfast
 import Platform
 import TextFormats
+import ToolOptions
 
 struct Replay: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
@@ -15,13 +16,16 @@ struct Replay: AsyncParsableCommand {
               no response    the region cannot be reached: the batch is sent again until it succeeds
               408, 421, 425, 429, 499, 502-504, 507, 509, 520-530, 598, 599
                              the same, but after the time in Retry-After (at most 5 minutes)
+              401-407, 410, 411, 414, 415, 417, 426, 431, 494-497, 501, 505, 511
+                             the credentials, a proxy, the path or the headers are wrong: the same
               3xx            the region has moved: the replay ends with exit code 1 and names the new address, to \
             which nothing is sent
               any other      refused: counts as an attempt (see region replay --attempts-max)
 
             Headers, for example with a token or another Content-Type, come from a file (--headers) or from the \
-            variable HOLDFAST_HEADERS, in the same format. While the region is away, it gets OPTIONS requests; when it \
-            answers, the writes follow at once.
+            variable HOLDFAST_HEADERS, in the same format. While the region is away, it gets empty batches; when it \
+            answers, the writes follow at once. --authority, --certificate and --key set up TLS. All files are read \
+            again for each batch.
 
             With --exec, a command is started for each batch, with the same lines on its standard input. Its exit code \
             decides:
@@ -50,7 +54,7 @@ struct Replay: AsyncParsableCommand {
             open, the command works through that service, unless the service sends to the region itself.
 
             For cron: --once ends the command when the queue is empty, and fails with exit code 1 if the replay is \
-            paused. --give-up-after fails with exit code 75 if the region cannot be reached (try later). Damaged \
+            paused, and with 130 or 143 if a signal ends it earlier. --give-up-after fails with exit code 75 if the region cannot be reached (try later). Damaged \
             entries are skipped, and the exit code is then 65. An error of the store is reported at once, and \
             delivered entries are acknowledged when the store works again. A damaged store ends the replay with exit \
             code 65. With --once, every other error of the store that lasts for a second also ends it, with exit code \
@@ -61,11 +65,11 @@ struct Replay: AsyncParsableCommand {
                 --post https://eu.example/writes --headers ./token
               holdfast replay ./store --region eu --once --exec 'ssh eu apply-writes'
 
-            With curl, for features that --post does not have, such as a client certificate:
+            With curl, for features that --post does not have, such as a Unix socket:
               holdfast replay ./store --region eu --once --exec '
                 set -- -so /dev/null -w "%{http_code}" --data-binary @-;
                 case $(curl "$@" https://eu.example/writes || echo 000) in 2??) ;;
-                *000|3??|408|42[159]|499|50[23479]|52?|530|59[89]) exit 75 ;; *) exit 1 ;; esac'
+                400|409|413|422|500) exit 1 ;; *) exit 75 ;; esac'
             """
     )
 
@@ -102,8 +106,8 @@ struct Replay: AsyncParsableCommand {
     func run() async throws {
         // From here on, signals do not end the process; `ReplayRun` handles them.
         let signals = await Signals([SIGINT, SIGTERM])
-        // Check the headers first, so that an invalid one is reported before anything else happens.
-        for name in try transport.unsentHeaders() {
+        // Check the files first, so that an invalid one is reported before anything else happens.
+        for name in try transport.checkFiles() {
             talk("The header '\(printable(name))' is not sent as given: 'holdfast replay' sets it itself.")
         }
         let turns = try await ReplayTurns.open(argument.path.given, region)
@@ -117,6 +121,15 @@ struct Replay: AsyncParsableCommand {
             throw (error as? HoldfastError)?.at(argument.store) ?? error
         }
         try summary.lookUp(argument.store)
+        if once, case .signalled(let number?) = end, summary.left > 0, summary.lost == 0 {
+            let members = [("region", region.json), ("summary", summary.json)]
+            throw Interrupted(
+                by: number,
+                summary.sentences + " Run the command again to send the rest.",
+                next: "holdfast queues \(shellQuoted(argument.store))",
+                members
+            )
+        }
         try tell(end, summary)
     }
 
@@ -134,7 +147,7 @@ struct Replay: AsyncParsableCommand {
     /// Reports the outcome; throws if the replay has failed.
     private func tell(_ end: ReplayRun.End, _ summary: ReplaySummary) throws {
         let store = shellQuoted(argument.store)
-        var failure = failure(of: end)
+        var failure = failure(of: end, left: summary.left)
         if summary.lost > 0 {
             let said = failure.map { "\($0.message) " } ?? ""
             let text = "\(said)\(summary.sentences) The region needs a resynchronisation."
@@ -150,10 +163,13 @@ struct Replay: AsyncParsableCommand {
     }
 
     /// The failure for an outcome; nil for a success.
-    private func failure(of end: ReplayRun.End) -> Failure? {
+    private func failure(of end: ReplayRun.End, left: UInt64) -> Failure? {
         let store = shellQuoted(argument.store)
         switch end {
-        case .empty, .signalled, .outputClosed: return nil
+        case .empty, .signalled: return nil
+        case .outputClosed:
+            guard left > 0 else { return nil }
+            return Failure(.ioFailed, code: "outputClosed", "The replay has ended, because its output was closed.")
         case .paused(let reason):
             let why = reason.isEmpty ? "" : ": \(printable(reason))"
             let text = "The replay to region '\(region)' is paused\(why)."

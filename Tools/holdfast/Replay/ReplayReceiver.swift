@@ -179,9 +179,6 @@ final class ReplayReceiver: Sendable {
         } catch let error as ReplayMisdirected {
             state.withLock { $0.misdirected = error.description }
             throw error
-        } catch let error as Failure {
-            // The file with the headers has changed since the start.
-            throw RegionUnavailable(error.message)
         }
     }
 

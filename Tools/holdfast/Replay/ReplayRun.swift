@@ -6,7 +6,9 @@ final class ReplayRun: Sendable {
     enum End: Sendable {
         case empty
         case paused(String)
-        case signalled, cancelled
+        /// The service has ended, after this signal if there was one.
+        case signalled(CInt?)
+        case cancelled
         /// The reader of standard output has closed it.
         case outputClosed
         /// The region has another address, or none.
@@ -30,6 +32,7 @@ final class ReplayRun: Sendable {
     private let once: Bool
     private let giveUpAfterMilliseconds: UInt64?
     private let service: ReplayService
+    private let firstSignal = Lock<CInt?>(nil)
 
     /// How long a send may still take after the first signal.
     ///
@@ -75,7 +78,7 @@ final class ReplayRun: Sendable {
                 case .nothing: continue
                 case .ended:
                     group.cancelAll()
-                    return end ?? .signalled
+                    return end ?? .signalled(firstSignal.withLock { $0 })
                 case .stop(.cancelled):
                     end = .cancelled
                     receiver.noteEnd()
@@ -85,16 +88,15 @@ final class ReplayRun: Sendable {
                     service.shutDown()
                 }
             }
-            return end ?? .signalled
+            return end ?? .signalled(firstSignal.withLock { $0 })
         }
     }
 
     /// Shuts the service down at the first signal, and returns at the second one.
     private func obey(_ signals: Signals) async -> Event {
-        var isEnding = false
-        for await _ in signals.numbers {
-            guard !isEnding else { return .stop(.cancelled) }
-            isEnding = true
+        for await number in signals.numbers {
+            guard firstSignal.withLock({ $0 }) == nil else { return .stop(.cancelled) }
+            firstSignal.withLock { $0 = number }
             receiver.noteEnd()
             service.shutDown()
         }

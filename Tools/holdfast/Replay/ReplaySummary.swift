@@ -28,7 +28,7 @@ struct ReplaySummary: Sendable {
     private var region: RegionID { after.region }
     private var received: UInt64 { grown(\.acknowledged) }
     private var parked: UInt64 { grown(\.dead) }
-    private var left: UInt64 { after.entries }
+    var left: UInt64 { after.entries }
     /// Entries that were damaged or missing.
     var lost: UInt64 { grown(\.lost) }
     /// Entries that a limit dropped.

@@ -11,12 +11,30 @@ struct ReplayTransport: ParsableArguments {
     var post: String?
     @Option(
         help: ArgumentHelp(
-            "A file with more headers for --post, such as a token, one 'Name: value' per line. It is read again for "
-                + "each batch.",
+            "A file with more headers for --post, such as a token, one 'Name: value' per line. Lines that begin "
+                + "with # are comments.",
             valueName: "file"
         )
     )
     var headers: String?
+    @Option(
+        help: ArgumentHelp(
+            "The PEM file of the authority that signed the certificate of --post (default: SSL_CERT_FILE, or the system's).",
+            valueName: "file"
+        ),
+        completion: .file()
+    )
+    var authority: String?
+    @Option(
+        help: ArgumentHelp("The PEM file of a client certificate for --post.", valueName: "file"),
+        completion: .file()
+    )
+    var certificate: String?
+    @Option(
+        help: ArgumentHelp("The PEM file of that certificate's key (default: the same file).", valueName: "file"),
+        completion: .file()
+    )
+    var key: String?
     @Option(help: ArgumentHelp("The command that /bin/sh runs for each batch.", valueName: "command"))
     var exec: String?
     @Option(
@@ -36,7 +54,11 @@ struct ReplayTransport: ParsableArguments {
         guard (post == nil) != (exec == nil) else {
             throw ValidationError("Give either --post or --exec, to say how a batch reaches the region.")
         }
-        if let post { _ = try postAddress(post) }
+        let isEncrypted = try post.map(postAddress)?.url.scheme?.lowercased() == "https"
+        guard isEncrypted || (authority ?? certificate ?? key) == nil else {
+            throw ValidationError("--authority, --certificate and --key are for --post with an https:// address.")
+        }
+        guard key == nil || certificate != nil else { throw ValidationError("--key needs --certificate.") }
         guard exec?.utf8.contains(where: { $0 > 0x20 }) ?? true else { throw ValidationError("--exec is empty.") }
         guard headers == nil || post != nil else { throw ValidationError("--headers is for --post.") }
         guard unreachableExit == nil || exec != nil else { throw ValidationError("--unreachable-exit is for --exec.") }
@@ -45,47 +67,25 @@ struct ReplayTransport: ParsableArguments {
     /// The sink for `--post`; nil where `--exec` is used.
     func sink(_ epoch: @escaping @Sendable () -> UInt64?) throws -> HTTPSink? {
         guard let post else { return nil }
-        var sink = HTTPSink(url: try postAddress(post), headers: try readHeaders(), epoch: epoch)
-        sink.values = values
+        var sink = HTTPSink(try postAddress(post))
+        (sink.epoch, sink.values, sink.headersPath) = (epoch, values, headers)
+        sink.tls = HTTPClientTLS(authorityPath: authority, certificatePath: certificate, privateKeyPath: key)
+        let variable = TextFile(System.variable(Self.headersVariable) ?? "")
+        sink.headers = try HTTPHeader.parse(variable, from: "the variable \(Self.headersVariable)")
         return sink
     }
 
     /// The environment variable with headers, which can replace the file or add to it; it has the same format.
     static let headersVariable = "HOLDFAST_HEADERS"
 
-    private func readHeaders() throws -> [String: String] {
-        let text = ProcessInfo.processInfo.environment[Self.headersVariable] ?? ""
-        let own = try Self.read(text, "the variable \(Self.headersVariable)")
-        guard let headers else { return own }
-        let file: [UInt8]
-        do throws(SystemError) {
-            file = try File(regular: headers, 0).read(atMost: 64 << 10)
-        } catch {
-            let notRegular: Int32 = 22
-            guard error.number == notRegular else { throw Failure(reading: headers, error) }
-            // A pipe would be empty at the next batch.
-            throw Failure(
-                .usage,
-                "'\(headers)' is not a regular file. --headers needs one, because it is read for each batch."
-            )
-        }
-        let read = try Self.read(String(decoding: file, as: UTF8.self), "'\(headers)'")
-        guard !read.isEmpty else { throw Failure(.usage, "'\(headers)' has no header.") }
-        var all = own
-        for (name, value) in read { all[all.name(name)] = value }
-        return all
-    }
-
-    /// The given headers that are not sent, because the sink has its own values for them.
-    func unsentHeaders() throws -> [String] {
-        try sink { 0 }.map { sink in sink.headers.keys.filter(sink.sets).sorted() } ?? []
-    }
-
-    private static func read(_ text: String, _ what: String) throws -> [String: String] {
-        switch HTTPHeader.read(text) {
-        case .success(let headers): return headers
-        case .failure(let line):
-            throw Failure(.usage, "Line \(line.number) of \(what) is not a header of the form 'Name: value'.")
+    /// Throws if a file cannot be used; returns the given headers that the sink replaces with its own values.
+    func checkFiles() throws -> [String] {
+        do {
+            guard let sink = try sink({ 0 }) else { return [] }
+            _ = try sink.tls.read()
+            return try sink.readHeaders().keys.filter(sink.sets).sorted()
+        } catch let fault as TextFile.Fault {
+            throw Failure(fault)
         }
     }
 }
@@ -94,20 +94,20 @@ struct ReplayTransport: ParsableArguments {
 ///
 /// This is not a `transform` of the option, because the parser's message would repeat the URL, which may contain a
 /// password.
-private func postAddress(_ text: String) throws -> URL {
-    guard let url = URL(string: text) else {
-        throw ValidationError("--post is not a valid URL. Give one such as \(example).")
+private func postAddress(_ text: String) throws -> HTTPAddress {
+    let address: HTTPAddress
+    do throws(HTTPAddress.Fault) {
+        address = try HTTPAddress(text)
+    } catch {
+        throw ValidationError("--post cannot be used: \(error). Give an address such as \(example).")
     }
-    guard url.user() == nil, url.password() == nil else {
+    guard address.url.user() == nil, address.url.password() == nil else {
         throw ValidationError(
             "--post has a user or a password, which every process of this machine can read. Put a header such as "
                 + "'Authorization: Bearer TOKEN' into a file, and name it with --headers."
         )
     }
-    if let fault = url.postFault {
-        throw ValidationError("--post cannot be '\(url.shown)': \(fault). Give an address such as \(example).")
-    }
-    return url
+    return address
 }
 
 private let example = "https://eu.example/writes"

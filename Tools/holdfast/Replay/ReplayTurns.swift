@@ -40,7 +40,7 @@ final class ReplayTurns: ReplayQueues {
     private static let waitMilliseconds: Int64 = 20
     /// During a send to a region that failed before, the store is closed after this many milliseconds.
     private static let sendMilliseconds: Int64 = 200
-    /// After this many milliseconds, the store is closed at the next wait or send, however short it is.
+    /// After this many milliseconds, the store is closed at the next wait or send, however short it is, and during any send that takes so long.
     private static let heldMilliseconds: UInt64 = 1000
     /// The store stays closed for at least this many milliseconds.
     private static let freeMilliseconds: UInt64 = 100
@@ -141,16 +141,16 @@ final class ReplayTurns: ReplayQueues {
         case .send where sending == nil: break
         case .send(let hasFailed):
             if isHeldLong { await letGo() }
-            guard hasFailed, !isHeldLong else { break }
+            guard !isHeldLong else { break }
             // This task is cancelled when the send ends.
-            async let _: Void = letGoLate()
+            async let _: Void = letGo(after: hasFailed ? Self.sendMilliseconds : Int64(Self.heldMilliseconds))
             return await body()
         }
         return await body()
     }
 
-    private func letGoLate() async {
-        guard (try? await Task.sleep(for: .milliseconds(Self.sendMilliseconds))) != nil else { return }
+    private func letGo(after milliseconds: Int64) async {
+        guard (try? await Task.sleep(for: .milliseconds(milliseconds))) != nil else { return }
         await letGo()
     }
 

@@ -1,6 +1,7 @@
 import ArgumentParser
 import Holdfast
 import Platform
+import ToolOptions
 
 extension Replication {
     struct CheckSource: ParsableCommand {
@@ -28,7 +29,7 @@ extension Replication {
             let (store, start) = (argument.store, System.elapsedMilliseconds)
             var noted: (log: UInt64, index: UInt64)?
             while true {
-                let state = try StoreReader.open(store).state()
+                let state = try argument.openReader().state()
                 let wal = try state.requireWAL(store)
                 guard let (status, queue) = state.regions.first(where: { $0.status.region == region }) else {
                     throw HoldfastError.unknownRegion(region).at(store)

@@ -23,7 +23,7 @@ extension Replication {
         @OptionGroup var format: FormatOption
 
         func run() async throws {
-            let state = try StoreReader.open(argument.store).state()
+            let state = try argument.openReader().state()
             let wal = try state.requireWAL(argument.store)
             let (entries, path) = (state.queues.reduce(0) { $0 &+ $1.entries }, shellQuoted(argument.path.given))
             guard yes else {

@@ -23,7 +23,7 @@ extension Replication {
         func run() async throws {
             guard !yes else { return try await target.change(.wal(.skip(target.region))) }
             let (store, region) = (target.argument.store, target.region)
-            let state = try StoreReader.open(store).state()
+            let state = try target.argument.openReader().state()
             let wal = try state.requireWAL(store)
             try state.check(region, store)
             try target.format.forObject.printPlan(

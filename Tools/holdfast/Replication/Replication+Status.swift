@@ -19,7 +19,7 @@ extension Replication {
         @OptionGroup var format: FormatOption
 
         func run() throws {
-            let state = try StoreReader.open(argument.store).state()
+            let state = try argument.openReader().state()
             let wal = try state.requireWAL(argument.store)
             let printer = ListPrinter(format.forList)
             var notes: [String] = []

@@ -18,7 +18,10 @@ struct ObjectReader {
     let size: Int64?
     private(set) var bytesRead: Int64 = 0
     private var splitter: ObjectSplitter
-    private var isAtEnd = false
+    /// Whether the file has been read to its end.
+    private(set) var isAtEnd = false
+    /// The bytes that were read of an input that is not text; nil for text.
+    private var undecoded: [UInt8]?
 
     /// Opens the file at `path`, or standard input where `path` is nil or `-`.
     ///
@@ -40,27 +43,59 @@ struct ObjectReader {
         }
     }
 
+    /// Whether the input is a pipe or a socket, so that it cannot be read a second time.
+    var isStream: Bool { file.isStream }
+
+    /// Waits until ``readPiece()`` would not block; returns false after the time limit.
+    func isReadable(within milliseconds: CInt) -> Bool { file.isReadable(within: milliseconds) }
+
+    /// The next object; nil at the end of the input.
     mutating func next() throws(Failure) -> InputObject? {
         while true {
-            if let object = splitter.next() { return object }
+            if let object = nextBuffered() { return object }
             guard !isAtEnd else { return nil }
-            let piece: [UInt8]
-            do throws(SystemError) {
-                piece = try file.read(atMost: Self.pieceBytes)
-            } catch {
-                throw Failure(reading: name, error)
-            }
-            bytesRead += Int64(piece.count)
-            isAtEnd = piece.isEmpty
-            do throws(ForeignInput) {
-                try splitter.take(piece)
-            } catch {
-                throw Failure(
-                    .damaged,
-                    code: "malformedLine",
-                    "The input '\(name ?? "-")' is \(error.what), not JSON. Nothing was read from it. \(error.advice)"
-                )
-            }
+            try readPiece()
+        }
+    }
+
+    /// The next object of the pieces that were read; nil if it is incomplete.
+    mutating func nextBuffered() -> InputObject? { splitter.next() }
+
+    mutating func readPiece() throws(Failure) {
+        let piece: [UInt8]
+        do throws(SystemError) {
+            piece = try file.read(atMost: Self.pieceBytes)
+        } catch {
+            throw Failure(reading: name, error)
+        }
+        bytesRead += Int64(piece.count)
+        try take(piece)
+    }
+
+    /// Takes the bytes that were read of an input that is not text.
+    mutating func takeUndecoded() -> [UInt8] {
+        defer { undecoded?.removeAll() }
+        return undecoded ?? []
+    }
+
+    /// Ends the input here, so that an incomplete object is returned as it is.
+    mutating func truncate() { try? take([]) }
+
+    private mutating func take(_ piece: [UInt8]) throws(Failure) {
+        isAtEnd = piece.isEmpty
+        guard undecoded == nil else {
+            undecoded = piece
+            return
+        }
+        do throws(ForeignInput) {
+            try splitter.take(piece)
+        } catch {
+            undecoded = piece
+            throw Failure(
+                .damaged,
+                code: "malformedLine",
+                "The input '\(name ?? "-")' is \(error.what), not JSON. Nothing was read from it. \(error.advice)"
+            )
         }
     }
 }

@@ -71,7 +71,7 @@ let routes = ClosureHTTPHandler { [replicated, reader] request in
         // The two routes between the regions. In production, let only your own regions reach them.
         case (.POST, "writes", 1): return response(.ok, try await replicated.receive(body))
         case (.POST, "link", 1): return response(.ok, await replicated.answer(body))
-        default: return response(path.isEmpty || request.method == .OPTIONS ? .ok : .notFound)
+        default: return response(path.isEmpty ? .ok : .notFound)
         }
     } catch let error as HoldfastError where path.first != "writes" {
         let isInvalid = error.code == .tooLarge || error.code == .invalidConfiguration

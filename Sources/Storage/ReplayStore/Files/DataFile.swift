@@ -55,7 +55,7 @@ package enum DataFile {
     /// - Throws: `notFound` if the file is missing; the message says whether the directory had a store.
     package static func open(_ path: String) throws(HoldfastError) -> File {
         do throws(SystemError) {
-            return try File(regular: path, O_RDONLY)
+            return try File.openAnnounced(path)
         } catch {
             guard error.number == ENOENT || error.number == ENOTDIR else { throw HoldfastError(error) }
             guard !DirectoryLock.hadStore(in: FileSystem.parent(of: path)) else {

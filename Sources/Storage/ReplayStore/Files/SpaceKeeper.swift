@@ -253,8 +253,8 @@ final class SpaceKeeper {
         .full(
             nil,
             limit: "disk",
-            "The disk is full: \(why). \(ErrorText.nothingQueued). Free space on the disk, or replay and acknowledge, "
-                + "for which \(reserveBytesMin >> 10) KiB are kept, and then compact."
+            "The disk is full: \(why). \(ErrorText.nothingQueued). Free space on the disk, or deliver the queued "
+                + "writes and then compact the store: \(reserveBytesMin >> 10) KiB are kept for their acknowledgements."
         )
     }
 

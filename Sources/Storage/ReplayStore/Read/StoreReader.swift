@@ -256,6 +256,6 @@ package final class StoreReader {
 
     /// The size of the data file in bytes.
     package func fileSize() throws(HoldfastError) -> Int64 {
-        try system { () throws(SystemError) in try File(path + "/" + file, O_RDONLY).size() }
+        try system { () throws(SystemError) in try File.openAnnounced(path + "/" + file).size() }
     }
 }

@@ -10,7 +10,7 @@ enum PageFindings {
     ///
     /// `queues`: The regions of the known queues, by queue number.
     static func of(_ path: String, _ queues: [UInt32: RegionID] = [:]) throws(HoldfastError) -> [StoreCheck.Finding] {
-        let data = try system { () throws(SystemError) in try File(regular: path, O_RDONLY) }
+        let data = try system { () throws(SystemError) in try File.openAnnounced(path) }
         let file: PageFile
         do throws(PageError) {
             file = try PageFile(data)

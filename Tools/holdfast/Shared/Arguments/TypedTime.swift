@@ -1,6 +1,7 @@
 import ArgumentParser
 import Holdfast
 import TextFormats
+import ToolOptions
 
 /// A time on the command line: a point in time, or a duration before or after the present.
 struct TypedTime: Sendable, Hashable {

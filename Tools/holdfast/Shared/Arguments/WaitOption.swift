@@ -3,6 +3,7 @@ import Holdfast
 import Platform
 import Synchronization
 import TextFormats
+import ToolOptions
 
 /// The option `--wait`: how long a verb waits for a store that another process has open.
 struct WaitOption: ParsableArguments {

@@ -71,19 +71,33 @@ struct Failure: Error {
 
     /// The error for an input that cannot be opened or read.
     init(reading name: String?, _ error: SystemError) {
-        let status: ExitStatus =
-            switch error.number {
-            case 2, 20: .notFound
-            case 1, 13: .notPermitted
-            default: .ioFailed
-            }
+        let status = Self.status(ofReadError: error.number)
         self.init(status, "The input '\(name ?? "-")' cannot be read: \(error.description).")
+    }
+
+    /// The error for a file of settings that cannot be used.
+    init(_ fault: TextFile.Fault) {
+        self.init(fault.errorNumber.map(Self.status(ofReadError:)) ?? .usage, fault.description + ".")
+    }
+
+    private static func status(ofReadError number: CInt) -> ExitStatus {
+        switch number {
+        case 2, 20: .notFound
+        case 1, 13: .notPermitted
+        default: .ioFailed
+        }
     }
 
     /// Adds members to the JSON object for standard error, and replaces those with the same names.
     mutating func add(_ more: [(String, JSON)]) {
         members.removeAll { member in more.contains { $0.0 == member.0 } }
         members += more
+    }
+
+    /// Adds a sentence to the message, and members to the JSON object.
+    mutating func append(_ sentence: String, _ more: [(String, JSON)] = []) {
+        message += (message.contains("\n") ? "\n" : " ") + sentence
+        add([("message", message.json)] + more)
     }
 
     /// The JSON object for standard error, with the next command.
@@ -115,7 +129,6 @@ extension HoldfastTool {
 
     /// Prints the error, and ends the process with its exit code or signal.
     static func end(with error: any Error) -> Never {
-        let failure: Failure
         switch error {
         // Under shell completion, a message would appear in the middle of the command line.
         case _ where verb == "---completion" && exitCode(for: error) != .success: exit(withError: ExitCode.failure)
@@ -123,25 +136,31 @@ extension HoldfastTool {
             tell(interrupted.failure)
             System.end(bySignal: interrupted.signal)
         case is ClosedPipe: exit(withError: ExitCode.success)
-        case let code as ExitCode: exit(withError: code)
-        case let error as Failure: failure = error
-        case let error as HoldfastError: failure = Failure(error)
-        case let error as FailoverError: failure = Failure(HoldfastError(error))
-        case let error as SystemError: failure = Failure(HoldfastError(error))
+        case _ where error is ExitCode || exitCode(for: error) == .success: exit(withError: error)
         default:
-            let code = exitCode(for: error)
-            guard code != .success else { exit(withError: error) }
+            let failure = failure(for: error)
+            tell(failure)
+            exit(withError: failure.status.exitCode)
+        }
+    }
+
+    /// The message and the exit code for an error.
+    static func failure(for error: any Error) -> Failure {
+        switch error {
+        case let error as Failure: return error
+        case let error as HoldfastError: return Failure(error)
+        case let error as FailoverError: return Failure(HoldfastError(error))
+        case let error as SystemError: return Failure(HoldfastError(error))
+        default:
             let said = message(for: error)
             // The parser's own text says what is wrong. Outside JSON, add the usage and the help command.
             let text = wantsJSON ? said : String(fullMessage(for: error).trimmingPrefix("Error: "))
             let valid = Advice.valid(said).map { ". \($0)" } ?? ""
-            failure = Failure(
-                code == .validationFailure ? .usage : .other,
+            return Failure(
+                exitCode(for: error) == .validationFailure ? .usage : .other,
                 text.replacing(said, with: said + valid, maxReplacements: 1)
             )
         }
-        tell(failure)
-        exit(withError: failure.status.exitCode)
     }
 
     private static func tell(_ failure: Failure) {

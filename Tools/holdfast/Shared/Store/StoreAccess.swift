@@ -21,9 +21,12 @@ final class StoreAccess: StoreReading {
     /// Connects to the store's service, or opens the store; waits for other processes as long as ``WaitOption`` says.
     ///
     /// `endsBySignals`: Whether a signal ends the process during that wait.
-    init(_ path: String, endsBySignals: Bool = true) async throws(HoldfastError) {
+    /// `isInterrupted`: Ends that wait by returning true.
+    init(_ path: String, endsBySignals: Bool = true, isInterrupted: @escaping @Sendable () -> Bool = { false })
+        async throws(HoldfastError)
+    {
         self.path = path
-        control = Lock(try await Self.reach(path, endsBySignals: endsBySignals))
+        control = Lock(try await Self.reach(path, endsBySignals: endsBySignals, isInterrupted))
     }
 
     private var present: any Control { control.withLock { $0 } }
@@ -98,7 +101,11 @@ final class StoreAccess: StoreReading {
     /// Waits for a moment; false if the task is cancelled.
     private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(20))) != nil }
 
-    private static func reach(_ path: String, endsBySignals: Bool) async throws(HoldfastError) -> any Control {
+    private static func reach(
+        _ path: String,
+        endsBySignals: Bool,
+        _ isInterrupted: @escaping @Sendable () -> Bool = { false }
+    ) async throws(HoldfastError) -> any Control {
         let end = System.elapsedMilliseconds + WaitOption.milliseconds
         var mayWait = WaitOption.isOn
         while true {
@@ -119,7 +126,7 @@ final class StoreAccess: StoreReading {
             // The other process may be a service that is just opening the store.
             try await onQueue(DispatchQueue(label: "holdfast.wait")) { () throws(HoldfastError) in
                 try WaitOption.reserve(place.store, endsBySignals: endsBySignals) {
-                    ControlClient.isListening(in: place.socket)
+                    isInterrupted() || ControlClient.isListening(in: place.socket)
                 }
             }.get()
             mayWait = ControlClient.isListening(in: place.socket)
@@ -181,7 +188,10 @@ private struct ServiceControl: Control {
         return try await onQueue(queue) { () throws(HoldfastError) in
             var codec: FrameCodec?
             // A busy service needs a moment, also with `--wait 0s`.
-            let client = try ControlClient(in: place.socket, within: max(WaitOption.milliseconds, 5000)) {
+            let patience = max(WaitOption.milliseconds, 5000)
+            // Services run these two commands for hours, so they must leave the operators' connections free.
+            let isOperator = !["append", "replay"].contains(HoldfastTool.verb)
+            let client = try ControlClient(in: place.socket, within: patience, isOperator: isOperator) {
                 () throws(HoldfastError) in
                 let reader = try StoreReader.open(place.store)
                 codec = reader.codec

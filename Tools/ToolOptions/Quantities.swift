@@ -1,10 +1,14 @@
-import ArgumentParser
+package import ArgumentParser
 
 /// A number of bytes on the command line, such as `64MiB`, `10GB` or `4096`.
-struct ByteCount: ExpressibleByArgument, Sendable {
-    var bytes: UInt64
+package struct ByteCount: ExpressibleByArgument, Sendable {
+    package var bytes: UInt64
 
-    init?(argument: String) {
+    package init(_ bytes: UInt64) { self.bytes = bytes }
+
+    package var defaultValueDescription: String { bytes.isMultiple(of: 1 << 20) ? "\(bytes >> 20)MiB" : "\(bytes)" }
+
+    package init?(argument: String) {
         let units: [(String, UInt64)] = [
             ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40), ("kB", 1000), ("KB", 1000),
             ("MB", 1_000_000), ("GB", 1_000_000_000), ("TB", 1_000_000_000_000), ("B", 1), ("", 1),
@@ -15,10 +19,10 @@ struct ByteCount: ExpressibleByArgument, Sendable {
 }
 
 /// A duration on the command line, such as `250ms`, `30s`, `5min`, `2h` or `7d`, of at most 36,500 days.
-struct LengthOfTime: ExpressibleByArgument, Sendable {
-    var milliseconds: UInt64
+package struct LengthOfTime: ExpressibleByArgument, Sendable {
+    package var milliseconds: UInt64
 
-    init?(argument: String) {
+    package init?(argument: String) {
         let units: [(String, UInt64)] = [
             ("ms", 1), ("s", 1000), ("min", 60_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000),
         ]
@@ -28,22 +32,42 @@ struct LengthOfTime: ExpressibleByArgument, Sendable {
     }
 }
 
-/// A whole number on the command line, 0 or greater.
-struct Count: ExpressibleByArgument, Sendable {
-    var value: UInt64
+/// A duration for an option that also takes a number without a unit, which then counts `unit` milliseconds.
+package struct NumberOrDuration<let unit: Int>: ExpressibleByArgument, Sendable {
+    package var milliseconds: Int64
 
-    init?(argument: String) {
+    package init(milliseconds: Int64) { self.milliseconds = milliseconds }
+
+    package init?(argument: String) {
+        if let length = LengthOfTime(argument: argument) {
+            milliseconds = Int64(length.milliseconds)
+        } else {
+            guard let number = Int64(argument) else { return nil }
+            milliseconds = Int64(clamping: Int128(number) * Int128(unit))
+        }
+    }
+
+    package var defaultValueDescription: String {
+        milliseconds.isMultiple(of: 1000) ? "\(milliseconds / 1000)s" : "\(milliseconds)ms"
+    }
+}
+
+/// A whole number on the command line, 0 or greater.
+package struct Count: ExpressibleByArgument, Sendable {
+    package var value: UInt64
+
+    package init?(argument: String) {
         guard let value = quantity(argument, [("", 1)]) else { return nil }
         self.value = value
     }
 }
 
 /// A limit on the command line: a value, or `none`.
-enum Limit<Value: ExpressibleByArgument & Sendable>: ExpressibleByArgument, Sendable {
+package enum Limit<Value: ExpressibleByArgument & Sendable>: ExpressibleByArgument, Sendable {
     case none
     case most(Value)
 
-    init?(argument: String) {
+    package init?(argument: String) {
         if argument == "none" {
             self = .none
         } else {
@@ -52,7 +76,7 @@ enum Limit<Value: ExpressibleByArgument & Sendable>: ExpressibleByArgument, Send
         }
     }
 
-    var most: Value? { if case .most(let value) = self { value } else { nil } }
+    package var most: Value? { if case .most(let value) = self { value } else { nil } }
 }
 
 /// Parses a whole number with its unit; nil where the text is something else, or the number too large.

@@ -1,0 +1,59 @@
+package import FoundationEssentials
+private import TextFormats
+
+/// A URL from a command line, which is sent as it was given.
+///
+/// If a URL has one character that is not allowed, such as the brackets in `?tags[]=eu`, `URL(string:)` also encodes
+/// the percent signs of its escapes. That changes a signature in the query, so the text is kept beside the parsed form.
+package struct HTTPAddress: Sendable {
+    /// Why a text is not a usable URL; the description does not repeat the text, which can contain a secret.
+    package struct Fault: Error, CustomStringConvertible {
+        package let description: String
+    }
+
+    package let url: URL
+    /// The URL for the request; only characters beyond ASCII are encoded.
+    package let text: String
+
+    /// Parses an `http` or `https` URL; whitespace around it is ignored.
+    package init(_ given: String) throws(Fault) {
+        let given = given.trimmingWhitespace
+        guard !given.unicodeScalars.contains(where: \.isBlankOrInvisible) else {
+            throw Fault(
+                description: "it contains a blank or an invisible character. Remove a comment after it, and write a "
+                    + "blank that belongs to it as %20"
+            )
+        }
+        text = given.utf8.map { $0 < 0x80 ? String(Unicode.Scalar($0)) : "%" + String($0, radix: 16, uppercase: true) }
+            .joined()
+        guard let url = URL(string: text) else { throw Fault(description: "it is not a valid URL") }
+        if let fault = url.postFault { throw Fault(description: fault) }
+        self.url = url
+    }
+}
+
+extension Unicode.Scalar {
+    /// Whether the character is whitespace, a control character, or a format character such as a byte order mark.
+    package var isBlankOrInvisible: Bool {
+        properties.isWhitespace || [.control, .format].contains(properties.generalCategory)
+    }
+}
+
+extension URL {
+    /// The reason why nothing can be posted to this address; nil if it is valid.
+    package var postFault: String? {
+        guard let scheme = scheme?.lowercased(), scheme == "http" || scheme == "https" else {
+            return "it does not begin with http:// or https://"
+        }
+        guard let host = host(), !host.isEmpty else { return "it names no host" }
+        return port.map { (1...65535).contains($0) } ?? true ? nil : "its port is invalid"
+    }
+
+    /// The address without the parts that may be secret: the user, the password, the query and the fragment.
+    package var shown: String {
+        guard var parts = URLComponents(url: self, resolvingAgainstBaseURL: true) else { return "the address" }
+        (parts.user, parts.password, parts.fragment) = (nil, nil, nil)
+        if parts.query != nil { parts.query = "..." }
+        return parts.string ?? "the address"
+    }
+}

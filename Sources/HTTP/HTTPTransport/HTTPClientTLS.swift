@@ -1,0 +1,44 @@
+package import TextFormats
+
+/// The PEM files with which ``HTTPSink`` and ``HTTPLink`` verify a server, and identify themselves to it.
+///
+/// The files are read for each request, so a renewed certificate needs no restart.
+public struct HTTPClientTLS: Sendable, Hashable {
+    /// The file of the certificate authorities to trust, instead of those of the system.
+    ///
+    /// If it is nil, the environment variables `SSL_CERT_FILE` (or else `CURL_CA_BUNDLE`) and `SSL_CERT_DIR` can name them.
+    public var authorityPath: String?
+    /// The file of the client's certificate, followed by its chain; nil to send none.
+    public var certificatePath: String?
+    /// The file of that certificate's key, without a password; nil if the key is in the certificate's file.
+    public var privateKeyPath: String?
+
+    /// Creates settings; by default, the system's authorities are trusted, and no certificate is sent.
+    public init(authorityPath: String? = nil, certificatePath: String? = nil, privateKeyPath: String? = nil) {
+        (self.authorityPath, self.certificatePath, self.privateKeyPath) = (
+            authorityPath, certificatePath, privateKeyPath
+        )
+    }
+
+    /// Reads the files.
+    package func read() throws(TextFile.Fault) -> (authority: [UInt8]?, identity: (certificate: [UInt8], key: [UInt8])?)
+    {
+        var authority: [UInt8]?
+        if let authorityPath { authority = try Self.read(authorityPath, "CERTIFICATE") }
+        guard let path = certificatePath ?? privateKeyPath else { return (authority, nil) }
+        return (authority, (try Self.read(path, "CERTIFICATE"), try Self.read(privateKeyPath ?? path, "PRIVATE KEY")))
+    }
+
+    private static func read(_ path: String, _ label: String) throws(TextFile.Fault) -> [UInt8] {
+        let file = try TextFile(reading: path)
+        let (lines, name) = (file.lines.map(\.text), "The file '\(printable(path))'")
+        guard lines.contains(where: { $0.hasPrefix("-----BEGIN ") && $0.hasSuffix("\(label)-----") }) else {
+            throw TextFile.Fault("\(name) has no \(label.lowercased()) in PEM format")
+        }
+        let isEncrypted = lines.contains { $0.hasPrefix("-----BEGIN ENCRYPTED") || $0.hasPrefix("DEK-Info:") }
+        guard !isEncrypted else {
+            throw TextFile.Fault("\(name) has a key with a password; 'openssl pkey -in OLD -out NEW' removes that")
+        }
+        return file.pem
+    }
+}

@@ -1,0 +1,61 @@
+internal import Logging
+internal import Platform
+internal import ReplayStore
+
+/// The listening socket of a ``ControlServer``, and its name in the store's directory.
+final class ControlListener: Sendable {
+    private typealias Bound = (socket: UnixSocket, identity: FileIdentity)
+
+    private let path: String
+    private let directory: FileIdentity
+    private let logger: Logger
+    private let process = System.processID
+    /// Nil after ``remove()``, so that the descriptor is closed with the server's thread.
+    private let bound: Lock<Bound?>
+
+    /// Listens in `directory`; the socket gets the owner and the permissions of the file `data`.
+    init(in directory: String, beside data: String, _ logger: Logger) throws(SystemError) {
+        path = FileSystem.realPath(directory) + "/" + DataFile.socketName
+        self.directory = try FileSystem.identity(of: directory)
+        self.logger = logger
+        // A killed process has left its socket.
+        if FileSystem.isSocket(path) { try FileSystem.remove(path) }
+        bound = Lock(try Self.bind(path, beside: data))
+    }
+
+    deinit { _ = remove() }
+
+    private static func bind(_ path: String, beside data: String) throws(SystemError) -> Bound {
+        (try UnixSocket(listeningAt: path, beside: data), try FileSystem.identity(of: path))
+    }
+
+    /// The current socket; nil after ``remove()``.
+    var socket: UnixSocket? { bound.withLock { $0?.socket } }
+
+    /// Whether somebody has deleted the socket's name.
+    ///
+    /// A directory that was moved or replaced does not count: its old path can belong to another store.
+    var isMissing: Bool { !FileSystem.exists(path) && !FileSystem.hasLeft(FileSystem.parent(of: path), directory) }
+
+    /// Creates the socket again; after an error, the next call tries again.
+    func restore(for store: ReplayStore) {
+        let data = store.path + "/" + DataFile.name
+        bound.withLock { bound in
+            // Without the data file, the whole directory is being deleted.
+            guard bound != nil, FileSystem.exists(data), let new = try? Self.bind(path, beside: data) else { return }
+            bound = new
+            logger.warning(
+                "The control socket was deleted, and is created again",
+                metadata: ["holdfast.path": "\(path)"]
+            )
+        }
+    }
+
+    /// Deletes the socket's name, and returns the socket; nil if that was done before.
+    func remove() -> UnixSocket? {
+        // In the child of a fork, the socket belongs to the parent.
+        guard process == System.processID, let last = bound.withLock({ $0.take() }) else { return nil }
+        if !FileSystem.hasLeft(path, last.identity) { try? FileSystem.remove(path) }
+        return last.socket
+    }
+}

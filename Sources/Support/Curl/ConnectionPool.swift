@@ -1,0 +1,36 @@
+// Unsafe: libcurl's share handle is a pointer. Each transfer retains its pool, so the handle is freed after them.
+
+private import CCurl
+
+/// The open connections to one server, and the addresses of its name.
+///
+/// libcurl keeps an HTTP/2 connection when a request on it is abandoned, even if a firewall has forgotten that
+/// connection. It also has no call that closes one. So the client discards the whole pool after a failure. Its connections
+/// are closed when their last transfer ends, and the next request resolves the name again.
+///
+/// Only the client's thread uses it.
+@safe final class ConnectionPool {
+    /// After this many error responses in a row, the server may be a load balancer that the name no longer leads to.
+    private static let errorsMax = 3
+
+    let handle: OpaquePointer
+    private var errors = 0
+
+    init() throws(CurlError) {
+        guard let handle = unsafe curl_share_init() else { throw Transfer.noMemory }
+        unsafe self.handle = handle
+        for data in [CURL_LOCK_DATA_DNS, CURL_LOCK_DATA_CONNECT] {
+            guard unsafe holdfast_curl_share(handle, data) == 0 else { throw Transfer.noMemory }
+        }
+    }
+
+    deinit { unsafe curl_share_cleanup(handle) }
+
+    /// Counts the result of a request; returns whether later requests can use the pool.
+    func isUsable(after result: Result<CurlAnswer, CurlError>) -> Bool {
+        guard case .success(let answer) = result, !answer.isBroken else { return false }
+        // New connections would add to the load of a server that asks for less.
+        errors = answer.status >= 400 && answer.status != 429 ? errors + 1 : 0
+        return errors < Self.errorsMax
+    }
+}

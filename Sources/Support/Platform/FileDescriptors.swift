@@ -1,0 +1,35 @@
+// Unsafe: `getrlimit` and `setrlimit` take a pointer that is valid for the call.
+
+private import Glibc
+
+/// The process's limit on open files.
+///
+/// libdispatch ends the process with SIGILL if it cannot open a file in `/proc`. So a server must stop accepting
+/// connections before they use up the descriptors.
+package enum FileDescriptors {
+    private static let resource = __rlimit_resource_t(UInt32(RLIMIT_NOFILE.rawValue))
+    /// `O_PATH`, which needs no permission for the file.
+    private static let pathOnly: CInt = 0x20_0000
+
+    /// The soft limit, `ulimit -n`.
+    package static var limit: Int {
+        var limits = rlimit()
+        return unsafe getrlimit(resource, &limits) == 0 ? Int(clamping: limits.rlim_cur) : .max
+    }
+
+    /// Raises the soft limit to the hard one, or to 65,536 if that is lower.
+    package static func raiseLimit() {
+        var limits = rlimit()
+        guard unsafe getrlimit(resource, &limits) == 0 else { return }
+        limits.rlim_cur = max(limits.rlim_cur, min(limits.rlim_max, 1 << 16))
+        unsafe setrlimit(resource, &limits)
+    }
+
+    /// Whether a new connection would leave the highest `count` descriptors to other uses.
+    ///
+    /// The kernel always assigns the lowest free number, so a trial descriptor shows how many are in use below it.
+    package static func hasSpare(reserving count: Int) -> Bool {
+        guard let trial = try? File("/", pathOnly) else { return false }
+        return Int(trial.descriptor) < limit - count
+    }
+}

@@ -1,0 +1,70 @@
+private import Platform
+
+/// A small text file that people edit, such as a file of headers, tokens or certificates.
+///
+/// It can be in UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and with any line endings.
+package struct TextFile: Sendable, Hashable {
+    /// Why a file cannot be used.
+    package struct Fault: Error, Sendable, Hashable, CustomStringConvertible {
+        /// A sentence without its final period, which names the file but quotes nothing from it.
+        package var description: String
+        /// The value of `errno`, if the system has refused to read the file.
+        package var errorNumber: CInt?
+
+        package init(_ description: String, errorNumber: CInt? = nil) {
+            (self.description, self.errorNumber) = (description, errorNumber)
+        }
+    }
+
+    private static let bytesMax = 1 << 20
+
+    /// The content in UTF-8, with a line feed at each line ending, and without byte order marks.
+    package let text: String
+
+    /// Reads the file at `path`, which must be a regular one so that it can be read again.
+    package init(reading path: String) throws(Fault) {
+        let name = "The file '\(printable(path))'"
+        let bytes: [UInt8]
+        do throws(SystemError) {
+            let file = try File(regular: path, 0)
+            bytes = try file.read(atMost: min(Int(try file.size()), Self.bytesMax) + 1)
+        } catch {
+            let notRegular: CInt = 22
+            guard error.number != notRegular else {
+                throw Fault("\(name) is not a regular file, so it cannot be read again after a change")
+            }
+            throw Fault("\(name) cannot be read: \(errorText(error.number))", errorNumber: error.number)
+        }
+        guard bytes.count <= Self.bytesMax else { throw Fault("\(name) is larger than 1 MiB") }
+        var decoder = TextDecoder()
+        do throws(ForeignInput) {
+            // An empty piece marks the end.
+            self.init(String(decoding: try decoder.decode(bytes) + decoder.decode([]), as: UTF8.self))
+        } catch {
+            throw Fault("\(name) is \(error.what), not plain text")
+        }
+    }
+
+    /// Takes text from another source, such as an environment variable.
+    package init(_ content: String) {
+        var text = String.UnicodeScalarView()
+        var previous: Unicode.Scalar = " "
+        // Files that were joined have a byte order mark in the middle, and DOS programs end a file with Ctrl-Z.
+        for scalar in content.unicodeScalars where scalar != "\u{FEFF}" && scalar != "\u{1A}" {
+            if scalar != "\n" || previous != "\r" { text.append(scalar == "\r" ? "\n" : scalar) }
+            previous = scalar
+        }
+        self.text = String(text)
+    }
+
+    /// The lines without surrounding whitespace, numbered from 1; empty ones and those that begin with `#` are left out.
+    package var lines: [(number: Int, text: String)] {
+        zip(1..., text.split(separator: "\n", omittingEmptySubsequences: false)).compactMap { number, line in
+            let line = line.trimmingWhitespace
+            return line.isEmpty || line.utf8.first == UInt8(ascii: "#") ? nil : (number, line)
+        }
+    }
+
+    /// The content for a PEM parser, which accepts no indentation.
+    package var pem: [UInt8] { lines.flatMap { Array($0.text.utf8) + [UInt8(ascii: "\n")] } }
+}

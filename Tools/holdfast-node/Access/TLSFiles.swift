@@ -1,0 +1,166 @@
+#if Etcd
+import NIOCore
+import NIOEmbedded
+import NIOSSL
+import Platform
+import TextFormats
+
+/// The content of the certificate and key files of the HTTP API at one moment.
+struct TLSFiles: Sendable, Equatable {
+    typealias Fault = Credentials.Fault
+
+    /// The paths and the contents, by option.
+    private let paths: [String: String]
+    private let contents: [String: Result<TextFile, TextFile.Fault>]
+
+    init(reading paths: [String: String]) {
+        self.paths = paths
+        contents = paths.mapValues { path in Result { () throws(TextFile.Fault) in try TextFile(reading: path) } }
+    }
+
+    /// The settings for requests to a replica.
+    func client(verifying verification: CertificateVerification = .fullVerification) throws(Fault) -> NIOSSLContext {
+        var configuration = TLSConfiguration.makeClientConfiguration()
+        configuration.minimumTLSVersion = .tlsv12
+        configuration.certificateVerification = verification
+        if let authority = try certificates("--http-authority") {
+            configuration.trustRoots = .certificates(authority)
+        } else if let path = System.variable("SSL_CERT_FILE"), FileSystem.exists(path) {
+            configuration.trustRoots = .file(path)
+        }
+        if let (chain, key) = try identity() {
+            (configuration.certificateChain, configuration.privateKey) = (chain, key)
+        }
+        return try context(configuration)
+    }
+
+    /// The settings for the clients of this replica, after a handshake with its own client; nil without TLS.
+    ///
+    /// Replicas fetch snapshots from each other with that client, which accepts fewer certificates than curl does.
+    ///
+    /// - Returns: The settings, and why other replicas cannot connect if the files still serve other clients.
+    /// - Throws: If the certificate is unusable, or `--http-authority` does not accept it.
+    func verifiedServer(as host: String) throws(Fault) -> (NIOSSLContext?, problem: String?) {
+        let clients = try certificates("--http-clients")
+        guard let open = try server(clients: nil), let server = try server(clients: clients) else {
+            guard clients == nil else { throw Fault("--http-clients needs --http-certificate and --http-key.") }
+            return (nil, nil)
+        }
+        let name = "the certificate '\(paths["--http-certificate"] ?? "")'"
+        if let error = Self.handshake(try client(verifying: .none), open, host) {
+            throw Fault(
+                "Replicas cannot use \(name). Its key must be RSA, or ECDSA with P-256 or P-384; Ed25519 and P-521 do not "
+                    + "work. The handshake failed with: \(error)"
+            )
+        }
+        let problem: String?
+        if Self.handshake(try client(verifying: .noHostnameVerification), open, host) != nil {
+            guard let authority = paths["--http-authority"] else {
+                return (
+                    server, Self.unreachable("no authority of the system has signed \(name). Give --http-authority")
+                )
+            }
+            throw Fault(
+                "The authority '\(authority)' does not accept \(name). That file needs the root certificate, not only an "
+                    + "intermediate one. The certificate must be valid now, allow serverAuth, and be followed by its chain."
+            )
+        } else if Self.handshake(try client(), open, host) != nil {
+            problem = "\(name) does not name the host '\(host)'. Add the name to it, or change --advertise"
+        } else if Self.handshake(try client(), server, host) != nil {
+            problem =
+                "--http-clients does not accept \(name) from a client. It needs that authority's signature, and clientAuth"
+        } else {
+            problem = nil
+        }
+        return (server, problem.map(Self.unreachable))
+    }
+
+    private static func unreachable(_ reason: String) -> String {
+        "Replicas with these files cannot fetch snapshots from this one: \(reason)."
+    }
+
+    private func server(clients: [NIOSSLCertificate]?) throws(Fault) -> NIOSSLContext? {
+        guard let (chain, key) = try identity() else { return nil }
+        var configuration = TLSConfiguration.makeServerConfiguration(certificateChain: chain, privateKey: key)
+        configuration.minimumTLSVersion = .tlsv12
+        // A client that does not end its connection must not delay the end of the process.
+        configuration.shutdownTimeout = .seconds(1)
+        if let clients {
+            // Clients have no fixed address, so only the authority counts.
+            configuration.certificateVerification = .noHostnameVerification
+            configuration.trustRoots = .certificates(clients)
+        }
+        return try context(configuration)
+    }
+
+    /// Connects a client to a server in memory; returns the error of either side.
+    private static func handshake(_ client: NIOSSLContext, _ server: NIOSSLContext, _ host: String) -> (any Error)? {
+        let (near, far) = (EmbeddedChannel(), EmbeddedChannel())
+        defer {
+            for channel in [near, far] {
+                channel.close(promise: nil)
+                // Nobody answers the closing of TLS, so let its timeout expire.
+                channel.embeddedEventLoop.advanceTime(by: .minutes(1))
+                _ = try? channel.finish(acceptAlreadyClosed: true)
+            }
+        }
+        do {
+            // An address is not sent as the server's name; the certificate is compared with the peer's address instead.
+            let address = try? SocketAddress(ipAddress: host, port: 443)
+            let handler = try NIOSSLClientHandler(context: client, serverHostname: address == nil ? host : nil)
+            try near.pipeline.syncOperations.addHandler(handler)
+            try far.pipeline.syncOperations.addHandler(NIOSSLServerHandler(context: server))
+            let peer = try address ?? SocketAddress(ipAddress: "0.0.0.0", port: 443)
+            for channel in [far, near] { channel.connect(to: peer, promise: nil) }
+            var isFlowing = true
+            while isFlowing {
+                isFlowing = false
+                for (sender, receiver) in [(near, far), (far, near)] {
+                    while let data = try sender.readOutbound(as: IOData.self) {
+                        try receiver.writeInbound(data)
+                        isFlowing = true
+                    }
+                }
+            }
+            return nil
+        } catch {
+            return error
+        }
+    }
+
+    // MARK: Parsing
+
+    private func pem(_ option: String) throws(Fault) -> [UInt8]? {
+        do throws(TextFile.Fault) { return try contents[option]?.get().pem } catch {
+            throw Fault("\(option): \(error).")
+        }
+    }
+
+    private func certificates(_ option: String) throws(Fault) -> [NIOSSLCertificate]? {
+        guard let bytes = try pem(option) else { return nil }
+        guard let all = try? NIOSSLCertificate.fromPEMBytes(bytes), !all.isEmpty else {
+            throw Fault("The file '\(paths[option] ?? "")' of \(option) has no valid certificate in PEM format.")
+        }
+        return all
+    }
+
+    private func identity() throws(Fault) -> ([NIOSSLCertificateSource], NIOSSLPrivateKeySource)? {
+        guard let chain = try certificates("--http-certificate"), let bytes = try pem("--http-key") else { return nil }
+        guard let key = try? NIOSSLPrivateKey(bytes: bytes, format: .pem) else {
+            throw Fault("The file '\(paths["--http-key"] ?? "")' of --http-key has no valid key in PEM format.")
+        }
+        return (chain.map { .certificate($0) }, .privateKey(key))
+    }
+
+    private func context(_ configuration: TLSConfiguration) throws(Fault) -> NIOSSLContext {
+        do {
+            return try NIOSSLContext(configuration: configuration)
+        } catch {
+            throw Fault(
+                "The key '\(paths["--http-key"] ?? "")' does not belong to the certificate "
+                    + "'\(paths["--http-certificate"] ?? "")': \(error)"
+            )
+        }
+    }
+}
+#endif

@@ -1,0 +1,91 @@
+#if Etcd
+import ArgumentParser
+import HTTPTransport
+import RegionFailover
+import TextFormats
+
+/// The options that say how the leading replica reaches the regions.
+struct RegionOptions: ParsableArguments {
+    @Option(
+        name: .customLong("region"),
+        help: ArgumentHelp("A region and the URL to which its batches are posted.", valueName: "name=url")
+    )
+    var urls: [String] = []
+    @Option(
+        name: .customLong("region-headers"),
+        help: ArgumentHelp(
+            "A file with more headers for a region, such as a token, one 'Name: value' per line.",
+            valueName: "name=file"
+        )
+    )
+    var headers: [String] = []
+    @Option(
+        name: .customLong("region-authority"),
+        help: ArgumentHelp(
+            "The PEM file of the authority that signed a region's certificate (default: SSL_CERT_FILE, or the system's).",
+            valueName: "name=file"
+        )
+    )
+    var authorities: [String] = []
+    @Option(
+        name: .customLong("region-certificate"),
+        help: ArgumentHelp("The PEM file of the client certificate for a region.", valueName: "name=file")
+    )
+    var certificates: [String] = []
+    @Option(
+        name: .customLong("region-key"),
+        help: ArgumentHelp("The PEM file of that certificate's key (default: the same file).", valueName: "name=file")
+    )
+    var keys: [String] = []
+
+    /// The sink of each region; throws if an option or a file is invalid.
+    func sinks() throws -> [RegionID: HTTPSink] {
+        var sinks: [RegionID: HTTPSink] = [:]
+        for (region, url) in try Self.byRegion(urls, "--region", "eu=http://127.0.0.1:9001/writes") {
+            do throws(HTTPAddress.Fault) {
+                sinks[region] = HTTPSink(try HTTPAddress(url))
+            } catch {
+                throw ValidationError("Region '\(region)' cannot be sent to at the URL of --region: \(error).")
+            }
+        }
+        let files: [(String, [String], WritableKeyPath<HTTPSink, String?>)] = [
+            ("--region-headers", headers, \.headersPath), ("--region-authority", authorities, \.tls.authorityPath),
+            ("--region-certificate", certificates, \.tls.certificatePath), ("--region-key", keys, \.tls.privateKeyPath),
+        ]
+        for (option, values, property) in files {
+            for (region, path) in try Self.byRegion(values, option, "eu=FILE") {
+                guard sinks[region] != nil else {
+                    throw ValidationError("\(option) names region '\(region)', for which no --region gives a URL.")
+                }
+                sinks[region]?[keyPath: property] = path
+            }
+        }
+        for (region, sink) in sinks {
+            do throws(TextFile.Fault) {
+                _ = try (sink.readHeaders(), sink.tls.read())
+            } catch {
+                throw ValidationError("Region '\(region)': \(error).")
+            }
+        }
+        return sinks
+    }
+
+    /// Parses the values of an option of the form `NAME=VALUE`.
+    private static func byRegion(_ texts: [String], _ option: String, _ example: String) throws -> [RegionID: String] {
+        var values: [RegionID: String] = [:]
+        for text in texts {
+            let parts = text.split(separator: "=", maxSplits: 1)
+            // The message does not repeat the text, which can contain a password.
+            guard parts.count == 2, let region = RegionID(utf8: parts[0].trimmingWhitespace.utf8) else {
+                throw ValidationError(
+                    "A value of \(option) is not a region's name, '=' and a value, such as \(example)."
+                )
+            }
+            guard values.updateValue(String(parts[1]), forKey: region).map({ $0 == parts[1] }) ?? true else {
+                throw ValidationError("\(option) is given twice for region '\(region)'. Give it once.")
+            }
+        }
+        return values
+    }
+}
+#endif

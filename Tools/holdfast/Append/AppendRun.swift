@@ -1,0 +1,213 @@
+import Holdfast
+import Platform
+import TextFormats
+
+/// A running `append`: reads the input, commits it in batches, and accounts for every object if that fails.
+final class AppendRun {
+    typealias Outcome = (read: UInt64, malformed: UInt64, totals: [AppendCommits.Total])
+
+    /// Without `--batch`, a smaller batch is committed after this pause of the input, or at this age.
+    private static let (pauseMilliseconds, ageMilliseconds): (Int64, Int64) = (200, 1000)
+
+    private let command: Append
+    private var source: ObjectReader
+    private let isStream: Bool
+    private var decoder: InputWrites
+    private let unqueued = UnqueuedInput()
+    private let store: AppendStore
+    private let commits: AppendCommits
+    private let interruption: Interruption
+    /// The object that is in no batch yet.
+    private var current: InputObject?
+    private var read: UInt64 = 0
+
+    init(_ command: Append, _ source: ObjectReader) async {
+        (self.command, self.source, isStream) = (command, source, source.isStream)
+        decoder = InputWrites(incarnation: command.incarnation, ignoresIdentities: command.asNew)
+        let running = AppendCommits.Running(nil)
+        interruption = await Interruption { _ in
+            // The running commit gets some time, so that its outcome is known, but a service can hang.
+            Task {
+                try await Task.sleep(for: .seconds(5))
+                running.withLock { $0?.cancel() }
+            }
+        }
+        store = AppendStore(command.argument.path, interruption)
+        let call = AppendCall(regions: command.regions, ifEpoch: command.epoch.ifEpoch, printsAcks: command.printAcks)
+        commits = AppendCommits(call, store, running) { [unqueued] in unqueued.add($0) }
+    }
+
+    func run() async throws -> Outcome {
+        let malformed: UInt64
+        do {
+            // The writer of a pipe can be a `drain` that has the store open until its output is read.
+            let state = isStream ? try command.argument.openReader().state() : try await store.opened().state()
+            for region in command.regions { try state.check(region, command.argument.store) }
+            malformed = try await appendAll()
+        } catch {
+            // Finish the running commit, so that its outcome is known and its acknowledgement is printed.
+            var error = error
+            do { try await commits.finish() } catch let earlier { error = earlier }
+            await store.close()
+            throw report(error)
+        }
+        await store.close()
+        try checkDuplicates()
+        return (read, malformed, commits.totals)
+    }
+
+    // MARK: Reading
+
+    /// Returns the number of skipped objects.
+    private func appendAll() async throws -> UInt64 {
+        var progress = Progress("writes", total: source.size)
+        var skipped = try SkippedObjects(savingTo: command.rejected)
+        var units = TimestampUnits()
+        let batch = command.batch ?? 256
+        do {
+            defer { progress.end() }
+            while true {
+                guard let object = source.nextBuffered() else {
+                    if source.isAtEnd { break }
+                    try await waitForInput()
+                    try source.readPiece()
+                    continue
+                }
+                guard let write = try parse(object, &skipped) else { continue }
+                units.check(write.timestamp, object)
+                // The size of a call is limited in bytes too, so a batch with large values has fewer writes.
+                if commits.bytes + write.rawBytes > StoreLimits.callBytesMax {
+                    current = object
+                    try await commits.submit()
+                    current = nil
+                }
+                commits.add(write, object, isEntry: decoder.wasEntry, keepsText: isStream)
+                read += 1
+                progress.note(read, done: source.bytesRead)
+                guard commits.count == batch else { continue }
+                skipped.tell()
+                try checkSignal()
+                try await commits.submit()
+            }
+            try await commits.submit()
+            try await commits.finish()
+        } catch {
+            try? skipped.end()
+            throw error
+        }
+        try skipped.end()
+        return skipped.count
+    }
+
+    /// Returns when more input can be read; meanwhile commits what is waiting, and lets other processes have the store.
+    private func waitForInput() async throws {
+        var idle: Int64 = 0
+        while true {
+            try checkSignal()
+            let isDue = idle >= Self.pauseMilliseconds || commits.ageMilliseconds >= Self.ageMilliseconds
+            if command.batch == nil, isDue, !source.isReadable(within: 0) { try await commits.submit() }
+            // The writer may be waiting for an acknowledgement, so a failed commit must not wait for more input.
+            if idle > 0 { try await commits.finish() }
+            if source.size == nil, idle > 0 || isStream, store.isInTheWay(idleMilliseconds: idle) {
+                try await commits.finish()
+                await store.handOver()
+            }
+            if source.isReadable(within: 50) { return }
+            idle += 50
+        }
+    }
+
+    private func checkSignal() throws {
+        if interruption.signal != nil { throw CancellationError() }
+    }
+
+    /// Parses an object; returns nil for a malformed one that is skipped.
+    private func parse(_ object: InputObject, _ skipped: inout SkippedObjects) throws -> InputWrite? {
+        let fault: MalformedLine
+        do throws(MalformedLine) {
+            return try decoder.decode(object)
+        } catch {
+            fault = error
+        }
+        current = object
+        // A missing --incarnation affects all lines, so skipping them would skip the whole input.
+        if command.skipMalformed, !fault.lacksIncarnation, !object.hidesOthers {
+            try skipped.add(object, fault)
+            current = nil
+            return nil
+        }
+        let again = commits.goingOn(after: object.place())
+        let advice: String =
+            if fault.lacksIncarnation {
+                "Add --incarnation N to the command, for objects without an incarnation."
+            } else if object.hidesOthers {
+                "Its line has more objects after it, but their start cannot be found, so it cannot be skipped alone. "
+                    + "Correct the line and \(again)."
+            } else {
+                "Correct it and \(again), or skip such lines with --skip-malformed."
+            }
+        let place = object.place(line: fault.line)
+        throw Failure(
+            fault.lacksIncarnation ? .usage : .damaged,
+            code: fault.lacksIncarnation ? "usage" : "malformedLine",
+            "\(place.name): \(fault.reason). Earlier batches are committed; nothing of this batch is. \(advice)",
+            [("line", .unsigned(place.line))] + (place.object.map { [("object", .unsigned($0))] } ?? [])
+        )
+    }
+
+    // MARK: Failures
+
+    /// Saves what a pipe has delivered and no queue has taken; returns the error for the user.
+    private func report(_ error: any Error) -> any Error {
+        var failure = HoldfastTool.failure(for: (error as? HoldfastError)?.at(command.argument.store) ?? error)
+        var interrupted: Interrupted?
+        if let signal = interruption.signal, error is CancellationError || failure.status == .inUse {
+            interrupted = Interrupted(by: signal, commits.progressText, [("committed", commits.committed.json)])
+            failure = interrupted?.failure ?? failure
+        }
+        if isStream {
+            for object in commits.uncommitted + (current.map { [$0] } ?? []) { unqueued.add(object) }
+            let waits = !command.printAcks && (interrupted == nil || decoder.wasEntry)
+            unqueued.addRest(of: &source, hasEntries: decoder.wasEntry, waits: waits)
+        } else {
+            unqueued.discard()
+        }
+        if let path = unqueued.finish(reportingIn: &failure) {
+            let command = commandLine(for: path, command.regions, asNew: command.asNew)
+            if failure.next == nil { failure.next = command } else { failure.append("Queue it later with: \(command)") }
+        }
+        interrupted?.failure = failure
+        return interrupted ?? failure
+    }
+
+    /// Throws if entries were taken for duplicates although `drain` may have removed the originals.
+    ///
+    /// The counters are read last, because a `drain` that writes to the pipe removes its entries before it closes that.
+    private func checkDuplicates() throws {
+        guard unqueued.count > 0 else { return }
+        let queues = try? command.argument.openReader().state().queues
+        let drained = commits.totals.filter { total in
+            total.duplicates > 0 && queues?.first { $0.region == total.region }?.drained != 0
+        }.map(\.region)
+        guard !drained.isEmpty else { return unqueued.discard() }
+        var failure = Failure(
+            .other,
+            code: "drainedDuplicates",
+            "Of \(counted(read, "write")), \(unqueued.count) had been queued for \(drained.map(\.rawValue).text) before, "
+                + "and were not queued again. But 'drain' has removed entries from there, so the region may never get "
+                + "these. Unless it has them or they are still queued, queue them with --as-new."
+        )
+        let path = unqueued.finish(reportingIn: &failure)
+        failure.next = path.map { commandLine(for: $0, drained, asNew: true) }
+        throw failure
+    }
+
+    /// The command that queues the file at `path`.
+    private func commandLine(for path: String, _ regions: [RegionID], asNew: Bool) -> String {
+        let identity = asNew ? ["--as-new"] : command.incarnation.map { ["--incarnation \($0)"] } ?? []
+        let guarded = command.epoch.ifEpoch.map { ["--if-epoch \($0)"] } ?? []
+        let options = regions.map { "--region \($0)" } + identity + guarded
+        let words = ["holdfast append", shellQuoted(command.argument.path.given)] + options + [shellQuoted(path)]
+        return words.joined(separator: " ")
+    }
+}

@@ -1,0 +1,45 @@
+import Holdfast
+import Platform
+
+/// The store of an `append`, which is closed while the input pauses, so that a replay can deliver the writes.
+///
+/// A connection to a service stays open, because it blocks no other process.
+final class AppendStore {
+    /// How long the store is kept without any input, and how long while the input flows and another process waits.
+    private static let keptMilliseconds: Int64 = 1000
+
+    private let path: StorePath
+    private let interruption: Interruption
+    private var access: StoreAccess?
+    private var openedAt: Int64 = 0
+
+    init(_ path: StorePath, _ interruption: Interruption) { (self.path, self.interruption) = (path, interruption) }
+
+    /// Opens the store if necessary.
+    func opened() async throws(HoldfastError) -> StoreAccess {
+        if let access { return access }
+        let access = try await StoreAccess(path.given, endsBySignals: false) { [interruption] in
+            interruption.signal != nil
+        }
+        (self.access, openedAt) = (access, System.elapsedMilliseconds)
+        return access
+    }
+
+    /// Whether the store should be closed now; `idleMilliseconds` is the time since the last input.
+    func isInTheWay(idleMilliseconds: Int64) -> Bool {
+        guard access?.isOwn == true else { return false }
+        guard idleMilliseconds < Self.keptMilliseconds else { return true }
+        let hasHadTurn = idleMilliseconds > 0 || System.elapsedMilliseconds - openedAt >= Self.keptMilliseconds
+        return hasHadTurn && DirectoryLock.hasWaiters(path.store)
+    }
+
+    /// Closes the store, and gives a waiting process a moment to take it.
+    func handOver() async {
+        await close()
+        for _ in 0..<20 where DirectoryLock.hasWaiters(path.store) && (try? DirectoryLock.user(of: path.store)) == nil {
+            try? await Task.sleep(for: .milliseconds(5))
+        }
+    }
+
+    func close() async { await access.take()?.close() }
+}

@@ -1,0 +1,75 @@
+import ArgumentParser
+import Glibc
+import Platform
+import TextFormats
+
+/// The end of a subcommand by a signal, with a report of what it has done.
+struct Interrupted: Error {
+    var signal: CInt
+    var failure: Failure
+
+    /// `report`: How far the subcommand got, to follow a colon.
+    init(by signal: CInt, _ report: String, next: String? = nil, _ members: [(String, JSON)] = []) {
+        self.signal = signal
+        let name = Interruption.names[signal] ?? "signal \(signal)"
+        failure = Failure(.other, code: "interrupted", "Interrupted by \(name): \(report)", next: next, members)
+    }
+}
+
+/// A subcommand that a signal can end at any moment without harm, but that may leave something behind.
+protocol Interruptible: ParsableCommand {
+    /// What is on the disk after a signal, and how to continue; nil if the command changes nothing.
+    var afterInterruption: String? { get }
+}
+
+/// Catches SIGHUP, SIGINT and SIGTERM, so that a subcommand can stop at a safe point; a second signal ends the process.
+final class Interruption: Sendable {
+    static let names = [SIGHUP: "SIGHUP", SIGINT: "SIGINT", SIGTERM: "SIGTERM"]
+
+    /// The signals to catch; one that is ignored, as under `nohup`, stays ignored.
+    static var signals: [CInt] { names.keys.filter { !System.isIgnored(signal: $0) } }
+
+    private let first = Lock<CInt?>(nil)
+
+    /// `notify`: Called with the first signal.
+    init(notify: @escaping @Sendable (CInt) -> Void = { _ in }) async {
+        let signals = await Signals(Self.signals)
+        // This task runs until the process ends.
+        Task {
+            defer { withExtendedLifetime(signals) {} }
+            for await number in signals.numbers {
+                guard signal == nil else { System.end(bySignal: number) }
+                first.withLock { $0 = number }
+                notify(number)
+            }
+        }
+    }
+
+    /// The first signal; nil if none has arrived.
+    var signal: CInt? { first.withLock { $0 } }
+
+    /// Lets the first signal end the process at once, after printing the progress and `report`.
+    static func report(_ report: String) async {
+        _ = await Interruption { number in
+            let rows = rowProgress.withLock { $0 }.map {
+                "it had done \($0.done * 100 / max(1, $0.total)) % of the copy. "
+            }
+            end(with: Interrupted(by: number, (rows ?? "the command did not finish. ") + report))
+        }
+    }
+
+    /// Prints the report, and ends the process.
+    static func end(with interrupted: Interrupted) -> Never {
+        // If standard error is not being read, let one more signal end the process during the report.
+        if !File.standardError.takesMore {
+            for signal in names.keys { System.letThrough(signal: signal) }
+        }
+        HoldfastTool.end(with: interrupted)
+    }
+
+    /// The text for a command that creates the store or backup `directory`.
+    static func leftIncomplete(_ directory: String) -> String {
+        "Its source is unchanged. '\(directory)' may hold an incomplete copy: remove what was written there, and run "
+            + "the command again."
+    }
+}
