@@ -153,6 +153,11 @@ extension VerbUse {
     ]
 
     private static let settings = [
+        changes("region add STORE af") { $0["af role"] = "secondary, healthy" },
+        changes("region remove STORE sa") { facts in
+            for fact in ["role", "paused", "needs a resync"] { facts["sa \(fact)"] = nil }
+        },
+        changes("region failover STORE --automatic on") { _ in },
         changes("region pause STORE eu --reason upgrade") { $0["eu paused"] = "upgrade" },
         changes("region resume STORE sa") { $0["sa paused"] = nil },
         changes("region clear-resync STORE ap") { $0["ap needs a resync"] = nil },

@@ -1,29 +1,30 @@
 import ArgumentParser
-
-#if Etcd
 import ToolOptions
 
-/// `holdfast-node`: runs one replica of a controller on an etcd cluster, or shows the status of all replicas.
+#if Server
+/// `holdfast-node`: serves a local store or a replica over HTTP, or shows the status of a node.
 @main struct HoldfastNode: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "holdfast-node",
-        abstract: "Run one replica of a failover controller on an etcd cluster.",
+        abstract: "Serve a store over HTTP and send its queues: alone, or as a replica on etcd.",
         discussion: """
-            Without a verb it runs a replica: 'holdfast-node help run' has the options.
+            Without a verb it runs a node: 'holdfast-node help run' has the options.
 
             Examples:
+              holdfast-node ./data --region eu=http://127.0.0.1:9001/writes
               holdfast-node ./r1 --name r1 --etcd 127.0.0.1:2379 --listen 127.0.0.1:7001 \\
                 --region eu=http://127.0.0.1:9001/writes
               holdfast-node status --node http://127.0.0.1:7001
             """,
+        version: programVersion,
         subcommands: [Run.self, Status.self],
         defaultSubcommand: Run.self
     )
 
     static func main() async {
         let words = Array(CommandLine.arguments.dropFirst())
-        // The directory of a replica may have the same name as a subcommand.
-        let isReplica = (try? Run.parse(words)) != nil
+        // The directory of a replica may have the same name as a subcommand. A local node needs './status' for that.
+        let isReplica = (try? Run.parse(words))?.replica.etcd != nil
         let arguments = isReplica ? ["run"] + words : words
         if let command = try? parseAsRoot(arguments) {
             do { try command.checkRepeatedOptions(in: arguments) } catch { exit(withError: error) }
@@ -32,16 +33,17 @@ import ToolOptions
     }
 }
 #else
-/// The program in a build without etcd, which only says how to build it.
+/// The program in a build without the HTTP server, which only says how to build it.
 @main struct HoldfastNode: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "holdfast-node",
-        abstract: "Run one replica of a failover controller on an etcd cluster."
+        abstract: "Serve a store over HTTP and send its queues: alone, or as a replica on etcd.",
+        version: programVersion
     )
 
     func run() throws {
         throw ValidationError(
-            "This was built without etcd. Build it with: swift build --traits Etcd,ServiceLifecycleSupport"
+            "This was built without the server. Build it with: swift build --traits Server. For replicas, use --traits Etcd."
         )
     }
 }

@@ -1,10 +1,11 @@
-#if Etcd
+#if Server
 import ArgumentParser
 import HTTPTransport
 import RegionFailover
+import ServerAPI
 import TextFormats
 
-/// The options that say how the leading replica reaches the regions.
+/// The options that say how the node reaches the regions.
 struct RegionOptions: ParsableArguments {
     @Option(
         name: .customLong("region"),
@@ -38,36 +39,36 @@ struct RegionOptions: ParsableArguments {
     )
     var keys: [String] = []
 
-    /// The sink of each region; throws if an option or a file is invalid.
-    func sinks() throws -> [RegionID: HTTPSink] {
-        var sinks: [RegionID: HTTPSink] = [:]
+    /// The receiver of each region; throws if an option or a file is invalid.
+    func receivers() throws -> [RegionID: Receiver] {
+        var receivers: [RegionID: Receiver] = [:]
         for (region, url) in try Self.byRegion(urls, "--region", "eu=http://127.0.0.1:9001/writes") {
             do throws(HTTPAddress.Fault) {
-                sinks[region] = HTTPSink(try HTTPAddress(url))
+                receivers[region] = Receiver(try HTTPAddress(url))
             } catch {
                 throw ValidationError("Region '\(region)' cannot be sent to at the URL of --region: \(error).")
             }
         }
-        let files: [(String, [String], WritableKeyPath<HTTPSink, String?>)] = [
+        let files: [(String, [String], WritableKeyPath<Receiver, String?>)] = [
             ("--region-headers", headers, \.headersPath), ("--region-authority", authorities, \.tls.authorityPath),
             ("--region-certificate", certificates, \.tls.certificatePath), ("--region-key", keys, \.tls.privateKeyPath),
         ]
         for (option, values, property) in files {
             for (region, path) in try Self.byRegion(values, option, "eu=FILE") {
-                guard sinks[region] != nil else {
+                guard receivers[region] != nil else {
                     throw ValidationError("\(option) names region '\(region)', for which no --region gives a URL.")
                 }
-                sinks[region]?[keyPath: property] = path
+                receivers[region]?[keyPath: property] = path
             }
         }
-        for (region, sink) in sinks {
+        for (region, receiver) in receivers {
             do throws(TextFile.Fault) {
-                _ = try (sink.readHeaders(), sink.tls.read())
+                try receiver.checkFiles()
             } catch {
                 throw ValidationError("Region '\(region)': \(error).")
             }
         }
-        return sinks
+        return receivers
     }
 
     /// Parses the values of an option of the form `NAME=VALUE`.

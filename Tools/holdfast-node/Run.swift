@@ -1,86 +1,81 @@
-#if Etcd
+#if Server
 import ArgumentParser
-import EtcdLog
 import Foundation
 import Holdfast
-import HTTPTransport
 import Logging
-import NIOCore
-import NIOPosix
 import Platform
-import RaftApply
+import ServerAPI
 import TextFormats
-import ToolOptions
 import UnixSignals
 
-/// Runs one replica with an HTTP API.
+/// Runs a node with an HTTP API: on a local store, or as a replica.
 struct Run: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Run one replica until SIGTERM. This is the default verb.",
+        abstract: "Run a node until SIGTERM. This is the default verb.",
         discussion: """
-            The store is in DIR. The leading replica sends the queues to the regions that --region names. After SIGTERM the \
-            replica writes everything to the disk, and ends.
+            Without --etcd, the node serves the store in the directory; the first POST /configure creates one if there is \
+            none. With --etcd, it is one of several replicas, and the leading one sends. The queues are sent to the \
+            regions that --region or --config names. After SIGTERM the node writes everything to the disk, and ends.
 
             Beyond this machine, give the HTTP API a certificate and tokens. Otherwise everyone who reaches it can change \
             everything. Files that change are read again without a restart.
 
-            Example:
+            Examples:
+              holdfast-node ./data --region eu=http://127.0.0.1:9001/writes
               holdfast-node ./r1 --name r1 --etcd 127.0.0.1:2379 --listen 127.0.0.1:7001 \\
                 --region eu=http://127.0.0.1:9001/writes
             """
     )
 
-    @Argument(help: "The replica's directory; created if it is missing.", completion: .directory)
+    @Argument(help: "The node's directory; created if it is missing.", completion: .directory)
     var directory: String
-    @Option(help: "The replica's name; it must stay the same after a restart.")
-    var name: String
-    @Option(help: "The client addresses of etcd's members, separated by commas.")
-    var etcd: String
-    @Option(help: "The prefix of the log's keys in etcd.")
-    var prefix = "holdfast/"
+    @Option(help: "The node's name. A replica needs one, and must keep it after a restart (default: local).")
+    var name: String?
     @Option(help: "The address or name, and the port, on which the HTTP API listens.")
     var listen = "127.0.0.1:7001"
-    @Option(help: "The URL, or HOST:PORT, at which other replicas reach the HTTP API (default: --listen).")
+    @Option(help: "The URL, or HOST:PORT, at which other machines reach the HTTP API (default: --listen).")
     var advertise: String?
-    @Option(help: "The PEM file of the authority that signed etcd's certificates.")
-    var authority: String?
-    @Option(help: "The PEM file of this process's certificate for etcd.")
-    var certificate: String?
-    @Option(help: "The PEM file of the certificate's key.")
-    var key: String?
-    @Option(help: "The etcd user; the environment variable ETCD_PASSWORD has the password.")
-    var user: String?
-    @Option(help: "Publish a snapshot each time that the log has grown by this size.")
-    var snapshotEvery = ByteCount(64 << 20)
-    @Option(help: "A replica that is more bytes behind needs a snapshot.")
-    var retainBytes = ByteCount(256 << 20)
-    @Option(help: "The fewest applied entries that the log keeps.")
-    var retainEntries: UInt64 = 4096
-    @Option(help: "The interval at which the replica syncs, reports and maintains the log; without a unit, in ms.")
-    var maintenance = NumberOrDuration<1>(milliseconds: 1000)
+    @Option(
+        help: ArgumentHelp("A TOML file with the regions' URLs, headers and TLS files.", valueName: "file"),
+        completion: .file()
+    )
+    var config: String?
     @OptionGroup(title: "The regions (each option can be repeated)")
     var regions: RegionOptions
     @OptionGroup(title: "The HTTP API")
     var credentials: CredentialOptions
     @OptionGroup(title: "The HTTP API's clients")
     var clients: ClientOptions
+    @OptionGroup(title: "Replicas")
+    var replica: EtcdOptions
 
     func run() async throws {
         System.obeyEndingSignals()
         FileDescriptors.raiseLimit()
         // From here on, signals are queued until the program reads them.
         let signals = await UnixSignalsSequence(trapping: .sigint, .sigterm)
-        var logger = Logger(label: "holdfast-node") { NodeLog(label: $0) }
-        logger[metadataKey: "holdfast.member"] = "\(name)"
+        let node = try node()
         do {
-            try await run(signals, logger)
+            try await run(node, until: signals)
         } catch let error as HoldfastError {
-            logger.critical("The replica has ended", metadata: ["holdfast.error": "\(error)"])
+            node.logger.critical(
+                "The \(replica.etcd == nil ? "node" : "replica") has ended",
+                metadata: ["holdfast.error": "\(error)"]
+            )
             throw ExitCode(error.code == .inUse || error.code == .logUnavailable ? 75 : 65)
         }
     }
 
-    private func run(_ signals: UnixSignalsSequence, _ logger: Logger) async throws {
+    private func node() throws -> NodeProcess {
+        guard name != nil || replica.etcd == nil else { throw ValidationError("A replica needs --name.") }
+        let name = name ?? "local"
+        // A name has the same rules as that of a region.
+        guard RegionID(utf8: name.utf8) != nil else {
+            throw ValidationError("'\(printable(name))' is not a valid --name: use 1 to 63 of A-Z a-z 0-9 . _ -")
+        }
+        try checkDirectory()
+        var logger = Logger(label: "holdfast-node") { NodeLog(label: $0) }
+        logger[metadataKey: "holdfast.member"] = "\(name)"
         let endpoint = try APIEndpoint(listen, advertise: advertise, credentials, clients)
         if let exposure = endpoint.exposure {
             logger.warning(
@@ -88,142 +83,66 @@ struct Run: AsyncParsableCommand {
                 metadata: ["holdfast.http": "\(listen)", "holdfast.exposure": "\(exposure)"]
             )
         }
-        // A name has the same rules as that of a region.
-        guard RegionID(utf8: name.utf8) != nil else {
-            throw ValidationError("'\(printable(name))' is not a valid --name: use 1 to 63 of A-Z a-z 0-9 . _ -")
-        }
-        let sinks = try regions.sinks()
+        let file = try ConfigurationFile(config, beside: try regions.receivers())
         endpoint.credentials.logProblem(logger)
-        // The log, short requests and the state machine share one event loop, so that an append changes no thread.
-        let loop = MultiThreadedEventLoopGroup.singleton.next()
-        let executor = HandedExecutor { loop.execute($0) }
-        let log: EtcdLog
-        do {
-            log = try await withTaskExecutorPreference(executor) { try EtcdLog(etcdConfiguration(), logger: logger) }
-        } catch let error as HoldfastError where error.code == .invalidConfiguration {
-            throw ValidationError(printable(error.message))
+        return NodeProcess(
+            name: name,
+            directory: directory,
+            endpoint: endpoint,
+            configuration: file,
+            deliveries: Deliveries(file.receivers, logger),
+            certificates: [credentials.certificate, replica.certificate].compactMap(\.self),
+            logger: logger
+        )
+    }
+
+    /// Refuses a directory of the other kind of node, because a second store beside the first would hide its writes.
+    private func checkDirectory() throws {
+        let shown = printable(directory)
+        guard !directory.isEmpty else {
+            throw ValidationError("The directory has no name: give a path, such as ./data.")
         }
-        let ended = try await withThrowingTaskGroup(of: Bool.self) { group in
+        if replica.etcd == nil, ["/replica", "/CURRENT"].contains(where: { FileSystem.exists(directory + $0) }) {
+            throw ValidationError("'\(shown)' belongs to a replica. Add --etcd and --name, or use another directory.")
+        }
+        if replica.etcd != nil, FileSystem.exists(directory + "/" + DataFile.name),
+            !FileSystem.exists(directory + "/replica")
+        {
+            throw ValidationError(
+                "'\(shown)' has a local store, whose writes a replica would not send. Leave out --etcd, or give the replica "
+                    + "another directory."
+            )
+        }
+    }
+
+    private func run(_ node: NodeProcess, until signals: UnixSignalsSequence) async throws {
+        let isSignalled = try await withThrowingTaskGroup(of: Bool.self) { group in
             group.addTask {
                 for await signal in signals {
-                    logger.notice("Ending", metadata: ["holdfast.signal": "\(signal)"])
+                    node.logger.notice("Ending", metadata: ["holdfast.signal": "\(signal)"])
                     break
                 }
                 return true
             }
             group.addTask {
-                try await serve(log, on: loop, executor, endpoint, sinks, logger)
+                try await serve(node)
                 return false
             }
             defer { group.cancelAll() }
             return try await group.next() ?? true
         }
-        await log.close()
-        if !ended { throw ExitCode(70) }
+        if !isSignalled { throw ExitCode(70) }
     }
 
-    /// Runs the replica and its HTTP API until the task is cancelled.
-    private func serve(
-        _ log: EtcdLog,
-        on loop: any EventLoop,
-        _ executor: any TaskExecutor,
-        _ endpoint: APIEndpoint,
-        _ sinks: [RegionID: HTTPSink],
-        _ logger: Logger
-    ) async throws {
-        let cluster = try await Self.cluster(of: log, logger)
-        try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
-        var storeOptions = StoreOptions.standard
-        storeOptions.logger = logger
-        let stateMachine = try await FailoverStateMachine.open(
-            at: directory + "/replica",
-            cluster: cluster,
-            options: storeOptions
+    private func serve(_ node: NodeProcess) async throws {
+        guard let endpoints = replica.etcd else { return try await node.runLocal() }
+        #if Etcd
+        try await node.runReplica(endpoints, replica)
+        #else
+        throw ValidationError(
+            "This was built without etcd, so it cannot use '\(printable(endpoints))'. Build it with --traits Etcd."
         )
-        let snapshots = HTTPSnapshots(directory: directory + "/snapshots", endpoint)
-        let deliveries = Deliveries(Array(sinks.keys), logger)
-        let replica = Replica(stateMachine, log, transport: snapshots, options: options(logger, executor)) { replica in
-            try await RegionReplays(sinks: sinks, deliveries: deliveries).run(on: replica)
-        }
-        let api = NodeAPI(
-            replica: replica,
-            controller: ReplicatedController(replica),
-            log: log,
-            snapshots: snapshots,
-            deliveries: deliveries,
-            endpoint: endpoint
-        )
-        let ownName = NodeName(
-            log: log,
-            name: name,
-            address: endpoint.base,
-            lookEveryMilliseconds: maintenance.milliseconds
-        )
-        logger.notice(
-            "Ready",
-            metadata: ["holdfast.http": "\(listen)", "holdfast.index": "\(stateMachine.applied.index)"]
-        )
-        do {
-            try await withThrowingTaskGroup { group in
-                group.addTask { try await replica.run() }
-                group.addTask { try await api.run(on: loop) }
-                group.addTask { await api.controller.listen { api.failovers.count($0) } }
-                group.addTask { try await api.history.follow(api.controller) }
-                group.addTask { try await ownName.keep() }
-                group.addTask { try await endpoint.credentials.follow(logger) }
-                for try await _ in group {}
-            }
-        } catch {
-            await stateMachine.close()
-            // If the process was asked to end, this is no failure.
-            guard Task.isCancelled else { throw error }
-            return
-        }
-        await stateMachine.close()
-    }
-
-    /// The identity of the log; waits until etcd answers.
-    private static func cluster(of log: EtcdLog, _ logger: Logger) async throws -> [UInt8] {
-        let outage = Seldom()
-        while true {
-            do throws(HoldfastError) {
-                return try await log.identity().cluster
-            } catch {
-                guard error.code == .logUnavailable || error.code == .outcomeUnknown else { throw error }
-                if outage.turn() != nil {
-                    logger.warning("etcd does not answer; trying again", metadata: ["holdfast.error": "\(error)"])
-                }
-                try await Task.sleep(for: .milliseconds(500))
-            }
-        }
-    }
-
-    private func etcdConfiguration() throws -> EtcdConfiguration {
-        var configuration = EtcdConfiguration(endpoints: etcd.split(separator: ",").map(\.trimmingWhitespace))
-        configuration.prefix = prefix
-        if authority != nil || certificate != nil || key != nil {
-            configuration.tls = EtcdConfiguration.TLS(
-                authorityPath: authority,
-                certificatePath: certificate,
-                privateKeyPath: key
-            )
-        }
-        if let user {
-            let password = ProcessInfo.processInfo.environment["ETCD_PASSWORD"] ?? ""
-            configuration.credentials = EtcdConfiguration.Credentials(user: user, password: password)
-        }
-        return configuration
-    }
-
-    private func options(_ logger: Logger, _ executor: any TaskExecutor) -> ReplicaOptions {
-        var options = ReplicaOptions(name: name)
-        options.snapshotEveryBytes = snapshotEvery.bytes
-        options.logRetainedBytes = retainBytes.bytes
-        options.logRetainedEntries = retainEntries
-        options.maintenanceMilliseconds = maintenance.milliseconds
-        options.logger = logger
-        options.executor = executor
-        return options
+        #endif
     }
 }
 #endif

@@ -1,9 +1,10 @@
-#if Etcd
+#if Server
 import ArgumentParser
 import Foundation
 import HTTPTransport
 import Platform
 import TextFormats
+import ServerAPI
 
 /// Shows all replicas, all regions, the problems, and the next command for each problem.
 struct Status: AsyncParsableCommand {

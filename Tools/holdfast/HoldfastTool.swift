@@ -14,13 +14,14 @@ import ToolOptions
               holdfast append store --region eu --incarnation 0 writes.jsonl
               holdfast queues store
 
+            Most subcommands also take the URL of a holdfast-node in place of a directory.
             digest, simulate, snapshot and upgrade are rarely needed. 'holdfast help digest' describes digest.
 
             Results go to standard output, everything else to standard error. Exit codes: 0 success, 1 refused or \
             other error, 64 usage, 65 damaged or malformed, 66 not found, 73 cannot create, 74 input or output, 75 in \
             use or not reached (try later), 77 permission, 78 format too new, 130 ended by Ctrl-C, 143 by SIGTERM.
             """,
-        version: toolVersion,
+        version: programVersion,
         groupedSubcommands: [
             CommandGroup(name: "Create and fill", subcommands: [Init.self, Append.self, Load.self]),
             CommandGroup(
@@ -81,6 +82,3 @@ private func occupyStandardDescriptors() {
     // `File` does not close a standard descriptor when it is released.
     while let file = try? File("/dev/null", pathOnly), file.descriptor <= 2 {}
 }
-
-/// The version of the tool and the package.
-let toolVersion = "0.1.0"

@@ -1,6 +1,7 @@
 import ArgumentParser
 import LMDB
 import ReplayFormat
+import ToolOptions
 import Zstd
 
 struct Version: ParsableCommand {
@@ -17,7 +18,7 @@ struct Version: ParsableCommand {
 
     func run() throws {
         try format.forObject.print([
-            Field("holdfast", toolVersion), Field("format", UInt64(Superblock.currentVersion)),
+            Field("holdfast", programVersion), Field("format", UInt64(Superblock.currentVersion)),
             Field("lmdb", LMDB.Environment.version), Field("zstd", FrameCodec.version), Field("swift", Self.swift),
         ])
     }

@@ -5,7 +5,7 @@ private import TextFormats
 ///
 /// If a URL has one character that is not allowed, such as the brackets in `?tags[]=eu`, `URL(string:)` also encodes
 /// the percent signs of its escapes. That changes a signature in the query, so the text is kept beside the parsed form.
-package struct HTTPAddress: Sendable {
+package struct HTTPAddress: Sendable, Equatable {
     /// Why a text is not a usable URL; the description does not repeat the text, which can contain a secret.
     package struct Fault: Error, CustomStringConvertible {
         package let description: String

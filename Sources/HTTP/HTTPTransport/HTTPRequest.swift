@@ -36,7 +36,7 @@ extension CurlRequest {
 /// Parses and checks HTTP headers in the form `Name: value`.
 package enum HTTPHeader {
     /// Whether a header can have this name and this value.
-    static func isValid(_ name: String, _ value: String) -> Bool {
+    package static func isValid(_ name: String, _ value: String) -> Bool {
         let isName = !name.isEmpty && name.utf8.allSatisfy { $0 > 0x20 && $0 < 0x7F && $0 != UInt8(ascii: ":") }
         return isName && value.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7F || $0 == 0x09 }
     }

@@ -34,6 +34,11 @@ extension FailoverCommand {
             let call = try transaction.appendCall(frames, to: regions, ifEpoch: nil, now: now)
             return .appended(try transaction.append(fromOutbox: call, primary: transaction.currentLead.region))
         case .wal(let command): return try command.execute(in: &transaction, now: now)
+        case .withContext(let command, let context):
+            try transaction.check(context)
+            let outcome = try command.execute(in: &transaction, now: now, version: version)
+            if let cause = context.cause { transaction.attribute(outcome.events, to: cause) }
+            return outcome
         case .acknowledge(let region, let through, let batch, let ifEpoch):
             try transaction.checkEpoch(ifEpoch)
             return .acknowledged(try transaction.acknowledge(region, through: through, of: batch, now: now))
@@ -238,6 +243,10 @@ extension StoreTransaction {
     /// Throws `staleEpoch` if the caller expects another epoch than the current one.
     func checkEpoch(_ expected: UInt64?) throws(HoldfastError) {
         try core.failover?.decide { (machine) throws(FailoverError) in try machine.checkEpoch(expected) }
+    }
+
+    func check(_ context: FailoverCommand.Context) throws(HoldfastError) {
+        if let machine = core.failover?.working { try context.check(machine) }
     }
 
     /// Runs a command of the failover machine, changes the queues accordingly, and records the events.

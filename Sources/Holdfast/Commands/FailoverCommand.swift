@@ -50,6 +50,50 @@ package enum FailoverCommand: Sendable, Hashable {
     case wal(WALCommand)
     /// An append that detects a restored outbox and counts late writes; from ``walVersion`` on.
     case appendFromOutbox([RegionID], [LogFrame])
+    /// Another command, with conditions that are checked in its transaction; from ``contextVersion`` on.
+    indirect case withContext(FailoverCommand, Context)
+
+    /// The conditions of a command, and its cause.
+    package struct Context: Sendable, Hashable {
+        package var ifEpoch: UInt64?
+        /// The regions from which the caller has derived a new configuration.
+        package var ifRegions: [RegionID]?
+        /// Recorded in the history if the command changes the acting primary.
+        package var cause: LeadCause?
+
+        package init(ifEpoch: UInt64? = nil, ifRegions: [RegionID]? = nil, cause: LeadCause? = nil) {
+            (self.ifEpoch, self.ifRegions, self.cause) = (ifEpoch, ifRegions, cause)
+        }
+
+        /// Throws if a condition does not hold.
+        package func check(_ machine: FailoverMachine) throws(HoldfastError) {
+            try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
+            guard let ifRegions, ifRegions != machine.configuration.regions else { return }
+            throw HoldfastError(
+                code: .illegalTransition,
+                message:
+                    "Another request has added or removed a region meanwhile. Nothing was changed. Repeat this one."
+            )
+        }
+    }
+
+    /// The command with a context; the command itself if the context is empty.
+    package func with(_ context: Context) -> Self { context == Context() ? self : .withContext(self, context) }
+
+    /// The command without its context, and the context.
+    package var parts: (command: Self, context: Context) {
+        guard case .withContext(let command, let context) = self else { return (self, Context()) }
+        return (command, context)
+    }
+
+    /// The command with its cause, if it can change the acting primary, and if `version` can record that.
+    package func caused(by cause: LeadCause?, version: UInt32) -> Self {
+        switch self {
+        case .demoteAndPromote, .replacePrimary, .switchover, .closing(.finish):
+            version >= Self.contextVersion ? with(Context(cause: cause)) : self
+        default: self
+        }
+    }
 
     /// The steps of a ``Closing``; all but the first ones name its number.
     package enum ClosingStep: Sendable, Hashable {
@@ -89,7 +133,7 @@ package enum FailoverCommand: Sendable, Hashable {
     }
 
     /// The newest version of the commands' effects that this program knows.
-    package static let versionMax: UInt32 = 4
+    package static let versionMax: UInt32 = 5
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     ///
     /// In older versions, the identity alone makes a write a duplicate.
@@ -98,6 +142,8 @@ package enum FailoverCommand: Sendable, Hashable {
     package static let choosingVersion: UInt32 = 3
     /// From this version on, a deployment can use write-ahead replication.
     package static let walVersion: UInt32 = 4
+    /// From this version on, every command can have an epoch condition, and the history has the causes of failovers.
+    package static let contextVersion: UInt32 = 5
 }
 
 /// The outcome of a command: a result, or a refusal that changed nothing.

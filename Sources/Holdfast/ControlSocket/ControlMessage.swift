@@ -29,7 +29,7 @@ package struct ControlMessage: Sendable {
     }
 
     /// The answer to a request that has failed.
-    init(_ error: HoldfastError) { self.init("error", error.allMembers) }
+    package init(_ error: HoldfastError) { self.init("error", error.allMembers) }
 
     /// The message with its length in front.
     package func encoded() -> [UInt8] {

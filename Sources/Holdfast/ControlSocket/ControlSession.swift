@@ -9,36 +9,17 @@ internal import TextFormats
 /// A service has a session for each connection to its socket. The tool has one for a store that it has opened itself, so a
 /// verb does the same in both cases.
 package final class ControlSession: Sendable {
-    /// The members that each kind of request takes.
-    ///
-    /// Any other one is refused: a misspelled or newer condition must not be ignored.
-    package static let kinds: [String: [String]] = [
-        "hello": ["version", "store", "operator"], "look": [], "health": [], "accept-clock": [],
-        "append": ["regions", "epoch", "waitMs"], "batch": ["region", "entries", "bytes", "waitMs", "interrupt"],
-        "ack": ["region", "through", "batch", "epoch"], "take": ["region", "queue", "through"],
-        "heartbeat": ["region"], "fail": ["region", "to", "force", "epoch", "primaryIsOff", "progress"],
-        "switchover": ["region", "epoch", "withinMs", "progress"], "set-lease": ["leaseMs"],
-        "lease": ["region", "process", "drained"],
-        "lead": ["after", "waitMs"],
-        "readmit": ["region", "maximumPending", "force", "epoch"], "clear-resync": ["region"],
-        "pause": ["region", "reason", "untilMs"], "resume": ["region", "untilMs"], "drop-excess": ["region"],
-        "set-limits": ["region", "entries", "bytes", "ageMs", "overflow", "sharePercent"],
-        "set-total-limits": ["entries", "bytes"],
-        "set-replay": ReplaySettings.standard.members("r").all.map(\.0),
-        "set-attempts": ["region", "queue", "position", "attempts"],
-        "park": ["region", "queue", "first", "through", "byKey", "attempts", "reason", "rowBytes"],
-        "retry-dead": ["region", "all", "positions", "keyBase64"],
-        "drop-dead": ["region", "all", "positions", "keyBase64"],
-        "wal-start": [], "wal-append": ["region", "log", "base", "fence", "raisesFence"], "wal-reset": ["log"],
-        "wal-skip": ["region"],
-    ]
     /// The longest wait that a request can ask for, in milliseconds.
     private static let waitMax: UInt32 = 60_000
 
     /// The store; nil once its controller is released.
     private let target: @Sendable () -> (any ControlTarget)?
-    /// The client, for the log.
+    /// The client, for the log and the history.
     private let caller: String
+    /// Whether the client has named the store in its `hello`, as every release of the tool does.
+    ///
+    /// The tool checks a retry of dead letters itself, and earlier releases cannot say that the user has forced one.
+    private let checksRetries = Lock(false)
     /// The queues whose batches this client reads.
     private let loans = Lock<[RegionID: QueueLoan]>([:])
 
@@ -74,6 +55,8 @@ package final class ControlSession: Sendable {
             return ControlMessage("ok", try await target.lead(after: epoch, within: wait).members)
         case "fail", "switchover":
             return ControlMessage("ok", FailoverOutcome.promotion(try await changeLead(request, target, tell)).members)
+        case "configure": return ControlMessage("ok", ["events": try await configure(request, target)])
+        case "retry-dead": return try await retry(request, target)
         case "accept-clock":
             let before = target.now
             try await target.acceptClock()
@@ -83,7 +66,58 @@ package final class ControlSession: Sendable {
                 (try FailoverCommand(request.kind, members), try members.optional("rowBytes", [UInt32].self) ?? [])
             }
             let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
-            return ControlMessage("ok", try await target.perform(command, adding: puts).members)
+            // These commands have the epoch as a field, which replicas check atomically in every version.
+            let context =
+                ["ack", "readmit"].contains(request.kind) ? FailoverCommand.Context() : try Self.context(request)
+            return ControlMessage("ok", try await target.perform(command, if: context, adding: puts).members)
+        }
+    }
+
+    private static func context(_ request: ControlMessage) throws(HoldfastError) -> FailoverCommand.Context {
+        FailoverCommand.Context(
+            ifEpoch: try request.read { (members) throws(JSONError) in try members.optional("epoch") }
+        )
+    }
+
+    private func configure(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
+        -> [FailoverEvent]
+    {
+        let present = try await target.newest().configuration
+        let change = try request.read { (members) throws(JSONError) in
+            try DeploymentChange(.object(members.all.filter { $0.0 != "epoch" }), changing: present)
+        }
+        return try await change.perform(on: target, ifEpoch: try Self.context(request).ifEpoch)
+    }
+
+    private func retry(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
+        -> ControlMessage
+    {
+        let (region, selection, force, drops) = try request.read { (members) throws(JSONError) in
+            (
+                try members.required("region", RegionID.self), try DeadLetterSelection(members),
+                try members.optional("force", Bool.self), try members.optional("dropReplaced") == true
+            )
+        }
+        guard force != true || !drops else { throw .malformed("it has both \"force\" and \"dropReplaced\"") }
+        let context = try Self.context(request)
+        if force ?? checksRetries.withLock({ $0 }), !drops {
+            return ControlMessage(
+                "ok",
+                try await target.perform(.retryDead(region, selection, below: .max), if: context).members
+            )
+        }
+        _ = try await target.newest()
+        let outcome = try await GuardedRetry(region, selection, drops ? .drop : .refuse).run(target.store) {
+            (command) async throws(HoldfastError) in try await target.perform(command, if: context)
+        }
+        switch outcome {
+        case .done(let retried, let dropped):
+            return ControlMessage("ok", ["count": retried, "dropped": drops ? dropped.count : nil])
+        case .refused(let refusal):
+            return ControlMessage(
+                "error",
+                ["code": refusal.code, "region": region, "message": refusal.message(region)]
+            )
         }
     }
 
@@ -99,7 +133,11 @@ package final class ControlSession: Sendable {
                 try members.optional("progress") == true
             )
         }
-        let change = LeadChange(target, by: caller) { progress in
+        let reason: String = try request.read { (members) throws(JSONError) in try members.optional("reason") ?? "" }
+        guard reason.utf8.count <= LeadCause.bytesMax else {
+            throw .malformed("\"reason\" has more than \(LeadCause.bytesMax) bytes")
+        }
+        let change = LeadChange(target, cause: LeadCause(by: caller, reason: reason)) { progress in
             let members: Members = [
                 "stage": progress.stage.rawValue, "closing": progress.closing?.number, "text": "\(progress)",
             ]
@@ -110,7 +148,9 @@ package final class ControlSession: Sendable {
     }
 
     private func check(_ request: ControlMessage) throws(HoldfastError) {
-        guard let names = Self.kinds[request.kind] else { throw Self.unknown("the request '\(request.kind)'") }
+        guard let names = ControlOperation.all[request.kind]?.members else {
+            throw Self.unknown("the request '\(request.kind)'")
+        }
         for (name, _) in request.members.all where !names.contains(name) {
             throw Self.unknown("\"\(printable(String(name.prefix(64))))\" in the request '\(request.kind)'")
         }
@@ -143,6 +183,7 @@ package final class ControlSession: Sendable {
                     + "Nothing was changed. The data file was replaced while the service ran: stop the service."
             ).because(.movedStore)
         }
+        checksRetries.withLock { $0 = store != nil }
         return ["version": ControlMessage.version, "store": own, "replica": target.isReplica, "nowMs": target.now]
     }
 

@@ -47,6 +47,22 @@ package protocol ControlTarget: StoreQueues {
     func updateFiles() async throws(HoldfastError)
 }
 
+extension ControlTarget {
+    /// Performs a command if the conditions hold.
+    ///
+    /// They are checked in the command's transaction, except on replicas whose upgrade is not complete.
+    @discardableResult
+    package func perform(_ command: FailoverCommand, if context: FailoverCommand.Context, adding puts: [Int] = [])
+        async throws(HoldfastError) -> FailoverOutcome
+    {
+        guard context != FailoverCommand.Context(), commandVersion < FailoverCommand.contextVersion else {
+            return try await perform(command.with(context), adding: puts)
+        }
+        try context.check(try await newest())
+        return try await perform(command, adding: puts)
+    }
+}
+
 extension OwnQueues: ControlTarget {
     package var isReplica: Bool { false }
     package var machine: FailoverMachine? { controller.failover.committed }
@@ -84,14 +100,15 @@ extension OwnQueues: ControlTarget {
     package func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError)
         -> FailoverOutcome
     {
-        switch command {
-        case .heartbeat(let region): return .events(try await controller.heartbeat(region))
+        let (bare, context) = command.parts
+        switch bare {
+        case .heartbeat(let region): return .events(try await controller.heartbeat(region, context))
         case .retryDead(let region, let selection, _):
-            return .count(try await controller.retryDeadLetters(region, selection), isLast: true)
+            return .count(try await controller.retryDeadLetters(region, selection, context), isLast: true)
         case .dropDead(let region, let selection, _):
-            return .count(try await controller.dropDeadLetters(region, selection), isLast: true)
-        case .setLimits(let region, let limits): try await controller.setLimits(limits, for: region)
-        case .setTotalLimits(let limits): try await controller.setTotalLimits(limits)
+            return .count(try await controller.dropDeadLetters(region, selection, context), isLast: true)
+        case .setLimits(let region, let limits): try await controller.setLimits(limits, for: region, context)
+        case .setTotalLimits(let limits): try await controller.setTotalLimits(limits, context)
         default: return try await controller.execute(command, adding: puts)
         }
         return .done

@@ -47,7 +47,8 @@ extension ControlMessage {
         case .setLease(let milliseconds): self.init("set-lease", ["leaseMs": milliseconds])
         case .wal(.reset(let log, _)): self.init("wal-reset", ["log": log])
         case .wal(.skip(let region)): self.init("wal-skip", ["region": region])
-        case .configure, .closing, .observe, .append, .appendFromOutbox, .drain, .raiseVersion, .wal: return nil
+        case .configure, .closing, .observe, .append, .appendFromOutbox, .drain, .raiseVersion, .wal, .withContext:
+            return nil
         }
     }
 }
@@ -195,7 +196,7 @@ extension DeadLetterSelection {
         }
     }
 
-    fileprivate init(_ members: Members) throws(JSONError) {
+    init(_ members: Members) throws(JSONError) {
         var given: [Self] = try members.optional("all") == true ? [.all] : []
         if let positions: [UInt64] = try members.optional("positions") { given.append(.positions(Set(positions))) }
         if let text: String = try members.optional("keyBase64") {

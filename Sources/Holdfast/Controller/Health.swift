@@ -26,19 +26,25 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         public var pauseReason: String
         /// The used part of the limit that is closest to being reached: 1 is full; nil without limits.
         public var limitUse: Double?
+        /// Whether the last send has failed.
+        package var isFailing = false
+        /// Whether the process that sends the queues has no URL for the region.
+        package var lacksAddress = false
 
         /// The problems, in a few words each.
         public var concerns: [String] {
-            var concerns: [String] = []
-            if needsResync { concerns.append("needs a resynchronisation") }
-            if deadLetters > 0 { concerns.append("\(deadLetters) dead letters") }
-            if isPaused { concerns.append(pauseReason.isEmpty ? "paused" : "paused: \(pauseReason)") }
-            if let limitUse, limitUse >= 0.8 {
-                concerns.append(limitUse >= 1 ? "at its limit" : "above 80 % of its limit")
+            problems.map { problem in
+                switch problem {
+                case .needsResync: "needs a resynchronisation"
+                case .deadLetters: "\(deadLetters) dead letters"
+                case .paused: pauseReason.isEmpty ? "paused" : "paused: \(pauseReason)"
+                case .nearLimit: limitUse ?? 0 >= 1 ? "at its limit" : "above 80 % of its limit"
+                case .silent: state.rawValue
+                case .awaitsReadmission: "waits for its readmission"
+                case .sendsFail: "sends fail"
+                case .noAddress: "has no address"
+                }
             }
-            if state == .failed || state == .suspect { concerns.append(state.rawValue) }
-            if role.awaitsReadmission(state) { concerns.append("waits for its readmission") }
-            return concerns
         }
     }
 
@@ -104,7 +110,7 @@ extension RegionFailoverController {
     /// This never throws: if the store cannot be read, ``Health/failure`` has the error. It also updates the gauges of
     /// the regions' states. ``run()`` calls it before each tick.
     public func health() async -> Health {
-        var health = await Health(store, failover.committed, now: now)
+        var health = await Health(store, failover.committed, board, now: now)
         health.tickFailure = tickFailure
         return health
     }
@@ -112,7 +118,7 @@ extension RegionFailoverController {
 
 extension Health {
     /// Reads the health of a store whose failover machine is `machine`.
-    package init(_ store: ReplayStore, _ machine: FailoverMachine, now: Timestamp) async {
+    package init(_ store: ReplayStore, _ machine: FailoverMachine, _ board: ReplayBoard, now: Timestamp) async {
         self.init(epoch: machine.epoch, actingPrimary: machine.actingPrimary, regions: [])
         do throws(HoldfastError) {
             try store.checkUsable()
@@ -124,20 +130,9 @@ extension Health {
             for queue in queues {
                 guard let status = machine.statuses.first(where: { $0.region == queue.region }) else { continue }
                 status.report()
-                regions.append(
-                    Region(
-                        region: queue.region,
-                        role: status.role,
-                        state: status.state,
-                        entries: queue.entries,
-                        oldestMilliseconds: queue.oldestMilliseconds(at: now),
-                        deadLetters: queue.dead,
-                        needsResync: queue.needsResync,
-                        isPaused: queue.isPaused,
-                        pauseReason: queue.pauseReason,
-                        limitUse: queue.limitUse(at: now)
-                    )
-                )
+                var region = Region(status, queue, now: now)
+                if board.status(of: queue.region)?.failures ?? 0 > 0 { region.isFailing = true }
+                regions.append(region)
             }
         } catch {
             failure = error

@@ -17,11 +17,18 @@ extension RegionFailoverController {
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `poisoned` or `ioFailed`.
     @discardableResult
     public func heartbeat(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent] {
+        try await heartbeat(region, FailoverCommand.Context())
+    }
+
+    func heartbeat(_ region: RegionID, _ context: FailoverCommand.Context) async throws(HoldfastError)
+        -> [FailoverEvent]
+    {
         try store.checkUsable()
+        if context.ifEpoch != nil { try context.check(failover.committed) }
         let isNoted = try failover.noteHeartbeat(region)
         // Do this first: the region is back even if its new state cannot be stored, for example on a full disk.
         store.heartbeats.wake(region)
-        return isNoted ? [] : try await execute(.heartbeat(region)).events
+        return isNoted ? [] : try await execute(FailoverCommand.heartbeat(region).with(context)).events
     }
 
     /// Counts a delivery to a region as its heartbeat.
@@ -73,19 +80,22 @@ extension RegionFailoverController {
             // Store the regions' silence, even if nothing else changes.
             if isDue { transaction.touch() }
             let now = clock.now
-            return try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
+            let outcome = try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
                 .events(try machine.tickAndReplace(pending, now: now))
             }
+            transaction.attribute(outcome.events, to: .detector)
+            return outcome
         }
         // The wait of a new closing begins now.
-        return expired + tell(outcome, by: "the failure detector").events + (try await endOverdueClosing())
+        return expired + tell(outcome, by: LeadCause.detector.caller).events + (try await endOverdueClosing())
     }
 
     /// Ends a closing that nobody drives, and returns the events of its promotion.
     func endOverdueClosing() async throws(HoldfastError) -> [FailoverEvent] {
         guard let step = leases.overdueStep(failover.committed, now: now) else { return [] }
         do throws(HoldfastError) {
-            return try await execute(step, by: "the failure detector").events
+            let command = step.caused(by: .detector, version: FailoverCommand.versionMax)
+            return try await execute(command, by: LeadCause.detector.caller).events
         } catch {
             // Another task has ended it.
             guard error.code == .illegalTransition else { throw error }
@@ -268,7 +278,10 @@ extension RegionFailoverController {
 
     private func tell(_ outcome: FailoverOutcome, by caller: String) -> FailoverOutcome {
         for event in outcome.events { store.options.logger.lead(event, by: caller) }
-        if outcome.events.contains(where: { $0.lead != nil }) { leases.promotions.wakeAll() }
+        if let event = outcome.events.first(where: { $0.lead != nil }) {
+            board.countFailover(event, isAutomatic: caller == LeadCause.detector.caller)
+            leases.promotions.wakeAll()
+        }
         return outcome
     }
 }

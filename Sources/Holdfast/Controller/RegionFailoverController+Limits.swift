@@ -19,9 +19,15 @@ extension RegionFailoverController {
     @discardableResult
     public func setLimits(_ limits: QueueLimits, for region: RegionID) async throws(HoldfastError) -> DropEstimate {
         let estimate = try await dropEstimate(of: limits, for: region)
-        _ = try await execute(.setLimits(region, limits))
-        if store.spaceRefusal != nil { try await dropExcess(for: region) }
+        try await setLimits(limits, for: region, FailoverCommand.Context())
         return estimate
+    }
+
+    func setLimits(_ limits: QueueLimits, for region: RegionID, _ context: FailoverCommand.Context)
+        async throws(HoldfastError)
+    {
+        _ = try await execute(FailoverCommand.setLimits(region, limits).with(context))
+        if store.spaceRefusal != nil { try await dropExcess(for: region) }
     }
 
     /// Drops at once what the next append to a region would drop: entries over a limit whose policy is `dropOldest`.
@@ -82,7 +88,11 @@ extension RegionFailoverController {
     ///
     /// - Throws: ``HoldfastError``, with `closed`, `poisoned` or `ioFailed`.
     public func setTotalLimits(_ limits: TotalLimits) async throws(HoldfastError) {
-        _ = try await execute(.setTotalLimits(limits))
+        try await setTotalLimits(limits, FailoverCommand.Context())
+    }
+
+    func setTotalLimits(_ limits: TotalLimits, _ context: FailoverCommand.Context) async throws(HoldfastError) {
+        _ = try await execute(FailoverCommand.setTotalLimits(limits).with(context))
         guard store.spaceRefusal != nil else { return }
         // The longest queue gives way first, and the others only if that is not enough.
         for queue in try await statistics().sorted(by: { $0.storedBytes > $1.storedBytes }) {

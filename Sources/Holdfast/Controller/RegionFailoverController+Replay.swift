@@ -57,9 +57,18 @@ extension RegionFailoverController {
         _ region: RegionID,
         _ selection: DeadLetterSelection = .all
     ) async throws(HoldfastError) -> UInt64 {
+        try await retryDeadLetters(region, selection, FailoverCommand.Context())
+    }
+
+    func retryDeadLetters(_ region: RegionID, _ selection: DeadLetterSelection, _ context: FailoverCommand.Context)
+        async throws(HoldfastError) -> UInt64
+    {
         let (store, clock) = (store, clock)
         return try await settle(region) { (end) async throws(HoldfastError) in
-            try await store.retryDead(region, selection, below: end, now: clock.now)
+            try await store.retryDead(region, selection, below: end, now: clock.now) {
+                (transaction) throws(HoldfastError) in
+                try transaction.check(context)
+            }
         }
     }
 
@@ -75,8 +84,14 @@ extension RegionFailoverController {
         _ region: RegionID,
         _ selection: DeadLetterSelection
     ) async throws(HoldfastError) -> UInt64 {
+        try await dropDeadLetters(region, selection, FailoverCommand.Context())
+    }
+
+    func dropDeadLetters(_ region: RegionID, _ selection: DeadLetterSelection, _ context: FailoverCommand.Context)
+        async throws(HoldfastError) -> UInt64
+    {
         try await settle(region) { (end) async throws(HoldfastError) in
-            try await execute(.dropDead(region, selection, below: end)).settled
+            try await execute(FailoverCommand.dropDead(region, selection, below: end).with(context)).settled
         }
     }
 

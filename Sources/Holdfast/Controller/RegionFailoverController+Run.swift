@@ -31,7 +31,10 @@ extension RegionFailoverController {
         if let failure { throw failure }
     }
 
-    private func tickUntilCancelled() async -> HoldfastError? {
+    /// Runs the failure detector; returns the error that has ended the store, or nil after a cancellation.
+    ///
+    /// `isLocalAlive`: Whether this process serves the local region, so that its own ticks count as heartbeats.
+    package func tickUntilCancelled(isLocalAlive: Bool = true) async -> HoldfastError? {
         var concerns: [[String]] = []
         var failed: HoldfastError?
         while true {
@@ -44,7 +47,7 @@ extension RegionFailoverController {
             concerns = now
             do throws(HoldfastError) {
                 try await pauseDetectorByDefault()
-                try await heartbeat(configuration.local)
+                if isLocalAlive { try await heartbeat(configuration.local) }
                 try await tick()
                 failed = nil
             } catch {
@@ -60,8 +63,13 @@ extension RegionFailoverController {
                 }
                 failed = error
             }
-            // The only possible error is a cancellation, which is checked next.
-            try? await Task.sleep(for: .milliseconds(failover.committed.millisecondsUntilTick(now: self.now)))
+            // Sleep in steps, so that a shorter `suspectAfterMilliseconds` applies before the old interval has passed.
+            let machine = failover.committed
+            var left = machine.millisecondsUntilTick(now: self.now)
+            while left > 0, configuration == machine.configuration, !Task.isCancelled {
+                try? await Task.sleep(for: .milliseconds(min(left, 500)))
+                left -= 500
+            }
             if Task.isCancelled { return nil }
         }
     }

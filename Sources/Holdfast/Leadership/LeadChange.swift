@@ -1,5 +1,6 @@
 private import Platform
 package import RegionFailover
+package import ReplayFormat
 package import ReplayStore
 internal import Synchronization
 
@@ -11,21 +12,25 @@ package struct LeadChange {
     private static let behindMilliseconds: Int64 = 1000
 
     private let target: any ControlTarget
-    private let caller: String
+    private let cause: LeadCause?
     private let tell: (LeadProgress) -> Void
     /// The last progress, and when it was told.
     private var told: (progress: LeadProgress, at: Int64)?
 
     /// Prepares a change.
     ///
-    /// `caller`: The source of the change, for the log.
+    /// `cause`: The source of the change, for the log and the history; nil for a call of the library.
     /// `progress`: Called when the reason of a wait changes, and once a second.
     package init(
         _ target: any ControlTarget,
-        by caller: String = "a call",
+        cause: LeadCause? = nil,
         progress: @escaping (LeadProgress) -> Void = { _ in }
     ) {
-        (self.target, self.caller, tell) = (target, caller, progress)
+        (self.target, self.cause, tell) = (target, cause, progress)
+    }
+
+    private var caller: String {
+        cause.map { $0.caller + ($0.reason.isEmpty ? "" : ", because: \($0.reason)") } ?? "a call"
     }
 
     /// Does what `switchover`, `demoteAndPromote` or `replacePrimary` asks for.
@@ -34,7 +39,7 @@ package struct LeadChange {
     {
         do throws(HoldfastError) {
             if target.machine?.leases.needsClosing != true {
-                return try await target.execute(command, by: caller).promotion
+                return try await execute(command: command).promotion
             }
         } catch {
             // Leases were turned on meanwhile, or a replay can empty the queue.
@@ -197,7 +202,11 @@ package struct LeadChange {
     // MARK: Steps and messages
 
     private func execute(_ step: FailoverCommand.ClosingStep) async throws(HoldfastError) -> FailoverOutcome {
-        try await target.execute(.closing(step), by: caller)
+        try await execute(command: .closing(step))
+    }
+
+    private func execute(command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
+        try await target.execute(command.caused(by: cause, version: target.commandVersion), by: caller)
     }
 
     /// The promotion with the time for which the old primary was closed.

@@ -1,5 +1,11 @@
 package import Logging
 package import RegionFailover
+package import ReplayFormat
+
+extension LeadCause {
+    /// The cause of an automatic failover.
+    package static let detector = LeadCause(by: "the failure detector")
+}
 
 extension Logger {
     /// Logs a change of the acting primary in one line; does nothing for another event.

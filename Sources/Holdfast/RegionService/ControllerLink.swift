@@ -84,5 +84,6 @@ struct LocalLink: ControllerLink {
 }
 
 extension ControlMessage {
-    var linked: [UInt8] { Array(encoded()[4...]) }
+    /// The message without its length, as the body of an HTTP request or response.
+    package var linked: [UInt8] { Array(encoded()[4...]) }
 }

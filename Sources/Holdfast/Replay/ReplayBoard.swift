@@ -1,5 +1,5 @@
 internal import Platform
-internal import RegionFailover
+package import RegionFailover
 internal import ReplayStore
 
 /// What the replays of a controller and the clients of its socket know of each other.
@@ -12,7 +12,18 @@ package final class ReplayBoard: Sendable {
     private let statuses = Lock<[RegionID: Lock<ReplayStatus>]>([:])
     fileprivate let uses = Lock<Set<Use>>([])
 
+    private let failovers = Lock<[FailoverReason: UInt64]>([:])
+
     package init() {}
+
+    /// Counts a change of the acting primary that this process has made.
+    package func countFailover(_ event: FailoverEvent, isAutomatic: Bool) {
+        var reason: FailoverReason = isAutomatic ? .automatic : .demanded
+        if case .switchedOver = event.kind { reason = .switchover }
+        failovers.withLock { $0[reason, default: 0] += 1 }
+    }
+
+    package func failovers(_ reason: FailoverReason) -> UInt64 { failovers.withLock { $0[reason, default: 0] } }
 
     /// The status of the replay that sends to a region; nil if none does.
     func status(of region: RegionID) -> ReplayStatus? { statuses.withLock { $0[region] }?.withLock { $0 } }
@@ -42,6 +53,16 @@ package final class ReplayBoard: Sendable {
         }
         return QueueLoan(self, use, signal)
     }
+}
+
+/// Why the acting primary has changed.
+package enum FailoverReason: String, CaseIterable, Sendable {
+    /// The failure detector has replaced a silent primary.
+    case automatic
+    /// A client has asked for a failover.
+    case demanded
+    /// A client has asked for a switchover.
+    case switchover
 }
 
 /// The right of a client to the batches of a queue, until this object is released.

@@ -77,7 +77,8 @@ final class ReplayProbes: Sendable {
                     askedAt = now
                 }
                 let left = passed >= interval ? interval : interval - passed
-                await failures.wait(for: region, after: version, atMost: left, by: queues.source)
+                // Look again after a second, because the interval can be shortened meanwhile.
+                await failures.wait(for: region, after: version, atMost: min(left, 1000), by: queues.source)
             }
             group.cancelAll()
         }

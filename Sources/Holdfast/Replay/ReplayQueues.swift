@@ -114,7 +114,14 @@ package enum ReplayPart: Sendable {
 package struct OwnQueues: StoreQueues {
     let controller: RegionFailoverController
 
-    package init(_ controller: RegionFailoverController) { self.controller = controller }
+    /// Whether a delivery to the acting primary counts as its heartbeat.
+    private let hearsPrimary: Bool
+
+    package init(_ controller: RegionFailoverController) { self.init(controller, hearsPrimary: true) }
+
+    package init(_ controller: RegionFailoverController, hearsPrimary: Bool) {
+        (self.controller, self.hearsPrimary) = (controller, hearsPrimary)
+    }
 
     package var store: ReplayStore { controller.store }
     package var board: ReplayBoard { controller.board }
@@ -134,7 +141,10 @@ package struct OwnQueues: StoreQueues {
         try await controller.execute(command, adding: puts, by: "the write-ahead log")
     }
 
-    package func heard(from region: RegionID) async { await controller.noteDelivery(to: region) }
+    package func heard(from region: RegionID) async {
+        guard hearsPrimary || region != controller.actingPrimary else { return store.heartbeats.wake(region) }
+        await controller.noteDelivery(to: region)
+    }
 }
 
 extension QueueSignal {

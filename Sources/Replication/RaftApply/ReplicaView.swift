@@ -10,6 +10,17 @@ public struct ReplicaView: Sendable, Hashable {
     public var machine: FailoverMachine?
     /// The statistics of every queue, sorted by the bytes of the region's name.
     public var queues: [QueueStatistics]
+
+    package init(index: UInt64, machine: FailoverMachine?, queues: [QueueStatistics]) {
+        (self.index, self.machine, self.queues) = (index, machine, queues)
+    }
+
+    package init(_ view: borrowing StoreView, index: UInt64) throws(HoldfastError) {
+        self.init(index: index, machine: nil, queues: try view.regionRows().map { QueueStatistics($0.0, $0.1) })
+        guard !queues.isEmpty else { return }
+        let snapshot = try MachineRows.load(queues.map(\.region), rows: try view.machineRows())
+        machine = try deciding { () throws(FailoverError) in try FailoverMachine(restoring: snapshot) }
+    }
 }
 
 extension ReplicatedController {
@@ -21,14 +32,7 @@ extension ReplicatedController {
         try await replica.wait(for: consistency)
         return try await replica.stateMachine.store.read { (view) throws(HoldfastError) in
             let index = try RaftRows.Applied.read(try view.row(RaftRows.appliedKey, in: .raft)).index
-            let queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
-            guard !queues.isEmpty else { return ReplicaView(index: index, machine: nil, queues: []) }
-            let snapshot = try MachineRows.load(queues.map(\.region), rows: try view.machineRows())
-            do throws(FailoverError) {
-                return ReplicaView(index: index, machine: try FailoverMachine(restoring: snapshot), queues: queues)
-            } catch {
-                throw HoldfastError(error)
-            }
+            return try ReplicaView(view, index: index)
         }
     }
 }

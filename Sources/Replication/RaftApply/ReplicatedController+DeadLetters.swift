@@ -68,7 +68,7 @@ extension ReplicatedController {
         try await settle(region, selection) { .dropDead(region, $0, below: $1) }
     }
 
-    private func settle(
+    func settle(
         _ region: RegionID,
         _ selection: DeadLetterSelection,
         _ command: (_ selection: DeadLetterSelection, _ end: UInt64) -> FailoverCommand

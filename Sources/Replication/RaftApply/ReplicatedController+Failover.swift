@@ -87,10 +87,7 @@ extension ReplicatedController: DeploymentController {
         var configuration = configuration
         // The command has no field for the first primary.
         configuration.local = configuration.firstPrimary ?? configuration.local
-        if replica.stateMachine.machine == nil { try await startWithNewestRules() }
-        if configuration.leaseMilliseconds != nil {
-            try await requireNewRules(for: "configure", of: nil, "there are no leases")
-        }
+        try await prepare(for: configuration)
         return try await execute(.configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)).events
     }
 

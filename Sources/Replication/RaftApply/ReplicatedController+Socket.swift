@@ -1,4 +1,4 @@
-internal import Holdfast
+package import Holdfast
 private import Logging
 public import RegionFailover
 internal import ReplayStore
@@ -18,6 +18,13 @@ extension ReplicatedController {
         guard let server else { return }
         while (try? await Task.sleep(for: .seconds(3600))) != nil {}
         await server.close()
+    }
+
+    /// The controller as a server uses it, which logs and counts the changes of the acting primary.
+    package var target: any ControlTarget {
+        var queues = ReplicatedQueues(self)
+        queues.promoted = { _ in }
+        return queues
     }
 
     /// Answers a message that the `ControllerLink` of a `RegionService` has sent; an error is an answer too.

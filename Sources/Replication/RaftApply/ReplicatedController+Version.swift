@@ -16,6 +16,7 @@ extension ReplicatedController {
     /// | 2 | A write that differs from the queued write of the same identity is refused with `identityConflict`. An equal one is a duplicate, however old its identity is |
     /// | 3 | A failover prefers regions that are not behind, and can be given the next primary. The tool can drain a queue, and drop what exceeds its limits. Leases, and a switchover under load |
     /// | 4 | Write-ahead replication. The store detects a restored outbox, and counts the late writes of a former primary |
+    /// | 5 | Every change checks its epoch condition atomically. The history says who has changed the primary, and why |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
     ///   error of the proposal, such as `outcomeUnknown`.
@@ -47,8 +48,15 @@ extension ReplicatedController {
         throw error
     }
 
+    /// Throws if the log's rules do not allow a configuration.
+    func prepare(for configuration: FailoverConfiguration) async throws(HoldfastError) {
+        if replica.stateMachine.machine == nil { try await startWithNewestRules() }
+        guard configuration.leaseMilliseconds != nil else { return }
+        try await requireNewRules(for: "configure", of: nil, "there are no leases")
+    }
+
     /// Lets a new deployment start with the newest rules that all members know.
-    func startWithNewestRules() async throws(HoldfastError) {
+    private func startWithNewestRules() async throws(HoldfastError) {
         // The deployment may exist already, and this replica may not have heard of it yet.
         try await replica.wait(for: .linearizable)
         guard replica.stateMachine.machine == nil else { return }

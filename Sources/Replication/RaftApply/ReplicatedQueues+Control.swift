@@ -30,7 +30,7 @@ extension ReplicatedQueues: ControlTarget {
     }
 
     func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome {
-        if case .replacePrimary(_, let successor, _, _) = command {
+        if case .replacePrimary(_, let successor, _, _) = command.parts.command {
             let otherwise = ", or leave out the region's name: the plan says which region leads then"
             try await controller.requireNewRules(
                 for: "demoteAndPromote",
@@ -41,7 +41,10 @@ extension ReplicatedQueues: ControlTarget {
         }
         let outcome = try await controller.execute(command)
         guard let promoted, case .promotion(let promotion) = outcome else { return outcome }
-        for event in promotion.events { replica.options.logger.lead(event, by: caller) }
+        for event in promotion.events where event.lead != nil {
+            replica.options.logger.lead(event, by: caller)
+            board.countFailover(event, isAutomatic: false)
+        }
         promoted(promotion)
         return outcome
     }
@@ -49,12 +52,22 @@ extension ReplicatedQueues: ControlTarget {
     func endOverdueClosing() async { try? await replica.endOverdueClosing(controller.session) }
 
     func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError) -> FailoverOutcome {
-        switch command {
-        case .heartbeat(let region): return .events(try await controller.heartbeat(region))
+        let (bare, context) = command.parts
+        switch bare {
+        case .heartbeat(let region):
+            if context.ifEpoch != nil { try context.check(try await newest()) }
+            guard try replica.hear(region) else { return .events([]) }
         case .retryDead(let region, let selection, _):
-            return .count(try await controller.retryDeadLetters(region, selection), isLast: true)
+            let count = try await controller.settle(region, selection) {
+                FailoverCommand.retryDead(region, $0, below: $1).with(context)
+            }
+            return .count(count, isLast: true)
         case .dropDead(let region, let selection, _):
-            return .count(try await controller.dropDeadLetters(region, selection), isLast: true)
+            let count = try await controller.settle(region, selection) {
+                FailoverCommand.dropDead(region, $0, below: $1).with(context)
+            }
+            return .count(count, isLast: true)
+        case .configure(let configuration, _, _, _): try await controller.prepare(for: configuration)
         case .setLease: try await controller.requireNewRules(for: "configure", of: nil, "there are no leases")
         case .take(let region, _):
             try await controller.requireNewRules(for: "drain", of: region, "the tool cannot drain a queue")
@@ -69,7 +82,7 @@ extension ReplicatedQueues: ControlTarget {
     }
 
     func health() async throws(HoldfastError) -> Health {
-        await Health(store, try await controller.machine(.local), now: now)
+        await Health(store, try await controller.machine(.local), board, now: now)
     }
 
     func acceptClock() throws(HoldfastError) {

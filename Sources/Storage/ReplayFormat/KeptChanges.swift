@@ -20,7 +20,30 @@ package struct KeptChanges: Sendable, Hashable {
     /// The changes, in the order of their numbers.
     package private(set) var changes: [Change] = []
 
+    /// Who has caused the changes of the primary; stored in a row of its own.
+    package var causes = LeadCauses()
+
     package init() {}
+
+    /// The rows of the superblock that store this value, without empty ones.
+    package var rows: [(key: [UInt8], fields: [UInt8])] {
+        [(key: Self.key, fields: encoded()), (key: LeadCauses.key, fields: causes.encoded())].filter {
+            !$0.fields.isEmpty
+        }
+    }
+
+    /// Merges a row of the superblock, of which the newest version wins; returns false if it is not one of ``rows``.
+    package mutating func merge(row key: [UInt8], _ fields: Span<UInt8>) throws(FormatError) -> Bool {
+        switch key {
+        case Self.key:
+            let found = try Self(decoding: fields).changes
+            if found.last?.number ?? 0 >= changes.last?.number ?? 0 { changes = found }
+        case LeadCauses.key:
+            for (epoch, cause) in try LeadCauses(decoding: fields).byEpoch { causes.add(cause, epoch: epoch) }
+        default: return false
+        }
+        return true
+    }
 
     /// Adds an event, and deletes the oldest of its kind beyond the limit.
     ///

@@ -25,6 +25,7 @@ typedef size_t (*CurlReceiver)(const uint8_t *bytes, size_t size, size_t count, 
 #define CURLINFO_RESPONSE_CODE 0x200002
 #define CURLINFO_SIZE_UPLOAD_T 0x600007
 #define CURLOPT_POSTFIELDSIZE 60
+#define CURLOPT_FRESH_CONNECT 74
 #define CURLOPT_CONNECTTIMEOUT 78
 #define CURLOPT_NOSIGNAL 99
 #define CURLOPT_SUPPRESS_CONNECT_HEADERS 265

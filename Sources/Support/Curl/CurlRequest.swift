@@ -11,6 +11,10 @@ package struct CurlRequest: Sendable {
     let body: [UInt8]?
     /// The longest wait for an answer after the last byte that was sent; nil for no limit.
     package var silenceSecondsMax: UInt64?
+    /// The most bytes of a response that the caller needs completely; nil to read only its beginning.
+    package var wholeBodyBytesMax: Int?
+    /// Whether to use a new connection, because libcurl repeats a request if a reused one closes without a response.
+    package var needsNewConnection = false
     /// The only certificate authorities to trust, in PEM format; nil for those of the system.
     package var authority: [UInt8]?
     /// The client's certificate with its chain, and its key, in PEM format.
@@ -35,7 +39,7 @@ package struct CurlAnswer: Sendable {
     package internal(set) var status = 0
     /// The headers, by their names in lower case.
     package internal(set) var headers: [String: String] = [:]
-    /// The beginning of the body: at most 64 KiB, and only the part that arrived within five seconds.
+    /// The body; without ``CurlRequest/wholeBodyBytesMax``, at most 64 KiB of it that arrived within five seconds.
     package internal(set) var body: [UInt8] = []
     /// Whether the request failed or was cancelled while the body arrived.
     package internal(set) var isBroken = false

@@ -14,6 +14,7 @@ private import Platform
     private static let headBytesMax = 256 << 10
     private static let bodyBytesMax = 64 << 10
     private static let bodyNanosecondsMax: UInt64 = 5_000_000_000
+    private static let stallNanosecondsMax: UInt64 = 30_000_000_000
 
     let handle: OpaquePointer
     let pool: ConnectionPool
@@ -21,6 +22,7 @@ private import Platform
     var code: CInt?
 
     private let silenceSecondsMax: UInt64?
+    private let wholeBodyBytesMax: Int?
     /// How many bytes of the request's body were sent, and when that number last grew.
     private var sent = (bytes: Int64(0), nanoseconds: System.monotonicNanoseconds)
     private var headers: OpaquePointer?
@@ -35,7 +37,7 @@ private import Platform
         guard let handle = unsafe curl_easy_init() else { throw Self.noMemory }
         unsafe self.handle = handle
         self.pool = pool
-        silenceSecondsMax = request.silenceSecondsMax
+        (silenceSecondsMax, wholeBodyBytesMax) = (request.silenceSecondsMax, request.wholeBodyBytesMax)
         unsafe errorText = .allocate(capacity: Int(CURL_ERROR_SIZE))
         unsafe errorText.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
         try describe(request)
@@ -53,9 +55,10 @@ private import Platform
     func result(isCancelled: Bool) -> Result<CurlAnswer, CurlError>? {
         let now = System.monotonicNanoseconds
         if let answeredNanoseconds {
-            let isEnough = isBodyTooLong || now - answeredNanoseconds > Self.bodyNanosecondsMax
+            let limit = wholeBodyBytesMax == nil ? Self.bodyNanosecondsMax : Self.stallNanosecondsMax
+            let isEnough = isBodyTooLong || now - answeredNanoseconds > limit
             guard isEnough || isCancelled || code != nil else { return nil }
-            answer.isBroken = code != 0 && !isEnough
+            answer.isBroken = code != 0 && (!isEnough || wholeBodyBytesMax != nil)
             return .success(answer)
         }
         let bytes = unsafe holdfast_curl_sent_bytes(handle)
@@ -96,6 +99,7 @@ private import Platform
             try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_COPYPOSTFIELDS, body))
         }
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_CONNECTTIMEOUT, Self.connectSecondsMax))
+        try check(unsafe holdfast_curl_set_number(handle, CURLOPT_FRESH_CONNECT, request.needsNewConnection ? 1 : 0))
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_NOSIGNAL, 1))
         // Without this, the end of a request waits for its name lookup, and so do all other requests. Versions before
         // 7.87 refuse the option.
@@ -172,7 +176,9 @@ private import Platform
 
     /// Takes a part of the body; returns the number of bytes that it took.
     private func takeBody(_ bytes: [UInt8]) -> Int {
-        let taken = bytes.prefix(Self.bodyBytesMax - answer.body.count)
+        // A response that is needed completely may take any time, as long as it does not stall.
+        if wholeBodyBytesMax != nil { answeredNanoseconds = System.monotonicNanoseconds }
+        let taken = bytes.prefix((wholeBodyBytesMax ?? Self.bodyBytesMax) - answer.body.count)
         answer.body += taken
         if taken.count < bytes.count { isBodyTooLong = true }
         return taken.count

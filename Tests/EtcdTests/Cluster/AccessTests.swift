@@ -2,6 +2,7 @@
 import Foundation
 import Glibc
 @testable import HoldfastNode
+@testable import ServerAPI
 import HoldfastTesting
 import TestSupport
 import Testing

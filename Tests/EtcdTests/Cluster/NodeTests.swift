@@ -8,6 +8,7 @@ import Hummingbird
 import Platform
 import RegionFailover
 import Synchronization
+import ServerAPI
 import TestSupport
 import Testing
 
@@ -211,9 +212,9 @@ struct NodeTests {
         let server = try APIServer(address: ListenAddress("127.0.0.1:\(port)")) { request in
             let lines = request.body.split(separator: UInt8(ascii: "\n"))
             let entries = lines.compactMap { try? JSONDecoder().decode(EntryReply.self, from: Data($0)) }
-            guard entries.count == lines.count else { return Response(status: .badRequest) }
+            guard entries.count == lines.count else { return APIResponse(status: 400) }
             received.withLock { $0 += entries.map(\.position) }
-            return Response(status: .ok)
+            return APIResponse(status: 200)
         }
         let serving = Task { try await server.run() }
         defer { serving.cancel() }

@@ -2,8 +2,7 @@
 import TestSupport
 import FoundationEssentials
 @testable import HoldfastNode
-import HTTPTypes
-import Hummingbird
+import ServerAPI
 import Synchronization
 
 /// The HTTP receiver of a region, which refuses batches with the key `bad` until ``relent()`` is called.
@@ -29,15 +28,14 @@ final class Receiver: Sendable {
         let server = try APIServer(address: ListenAddress("127.0.0.1:\(port)")) { request in
             let lines = request.body.split(separator: UInt8(ascii: "\n"))
             guard let writes = try? lines.map({ try JSONDecoder().decode(Write.self, from: Data($0)) }) else {
-                return Response(status: .badRequest)
+                return APIResponse(status: 400)
             }
             if state.isStrict.withLock({ $0 }), writes.contains(where: { $0.key == "bad" }) {
                 // A terminal's escape sequence, and a line that looks like one of the node's own log lines.
-                let text = ByteBuffer(string: "no\u{1B}[2J\ncritical")
-                return Response(status: .unprocessableContent, body: ResponseBody(byteBuffer: text))
+                return APIResponse(422, type: "text/plain", Array("no\u{1B}[2J\ncritical".utf8))
             }
             state.taken.withLock { $0 += writes.map(\.sequence) }
-            return Response(status: .ok)
+            return APIResponse(status: 200)
         }
         self.state = state
         task = Task { try await server.run() }

@@ -245,7 +245,9 @@ import TextFormats
         for command in commands {
             let message = try ControlMessage(decoding: try #require(ControlMessage(command)).encoded().dropFirst(4))
             #expect(try FailoverCommand(message.kind, message.members) == command)
-            #expect(message.members.all.allSatisfy { ControlSession.kinds[message.kind]?.contains($0.0) == true })
+            #expect(
+                message.members.all.allSatisfy { ControlOperation.all[message.kind]?.members.contains($0.0) == true }
+            )
         }
         var error = HoldfastError.full(
             "a",
@@ -264,7 +266,7 @@ import TextFormats
             contentsOf: Tool.source("Sources/Holdfast/Holdfast.docc/ControlSocket.md"),
             encoding: .utf8
         )
-        for (kind, names) in ControlSession.kinds {
+        for (kind, names) in ControlOperation.all.mapValues(\.members) {
             let row = text.split(separator: "\n").first { $0.hasPrefix("| `\(kind)` |") } ?? ""
             #expect(!row.isEmpty && names.allSatisfy { row.contains("`\($0)`") }, "\(kind): \(names)")
         }

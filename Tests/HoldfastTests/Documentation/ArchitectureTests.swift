@@ -57,6 +57,7 @@ import Testing
     /// The module of a source file: the folder in `Sources`, or the one below it if that folder groups modules.
     private static func module(_ path: String) -> String {
         let folders = path.split(separator: "/").map(String.init)
-        return ["HTTP", "Replication", "Storage", "Support", "Testing"].contains(folders[1]) ? folders[2] : folders[1]
+        return ["HTTP", "Replication", "Server", "Storage", "Support", "Testing"].contains(folders[1])
+            ? folders[2] : folders[1]
     }
 }

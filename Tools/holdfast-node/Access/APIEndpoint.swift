@@ -1,4 +1,4 @@
-#if Etcd
+#if Server
 import ArgumentParser
 import Foundation
 import HTTPTransport
@@ -34,7 +34,7 @@ struct ClientOptions: ParsableArguments {
     }
 }
 
-/// Where a replica serves its HTTP API, and to whom.
+/// Where a node serves its HTTP API, and to whom.
 struct APIEndpoint: Sendable {
     let address: ListenAddress
     /// The URL at which other replicas reach it.

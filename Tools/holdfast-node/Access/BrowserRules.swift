@@ -1,7 +1,8 @@
-#if Etcd
+#if Server
 import Foundation
 import HTTPTypes
 import Hummingbird
+import ServerAPI
 
 /// Refuses requests that a web page made a browser send.
 ///
@@ -27,7 +28,7 @@ struct BrowserRules: Sendable {
         {
             throw BadRequest(
                 "A page of '\(origin)' may not use this replica. Nothing was changed. Send requests without 'Origin'.",
-                .forbidden,
+                403,
                 "foreignOrigin"
             )
         }
@@ -35,7 +36,7 @@ struct BrowserRules: Sendable {
         throw BadRequest(
             "'\(authority)' is not this replica. Nothing was changed. Use its address, 'localhost', this machine's host "
                 + "name, or the host of --advertise.",
-            .forbidden,
+            403,
             "foreignHost"
         )
     }

@@ -1,9 +1,10 @@
-#if Etcd
+#if Server
 import ArgumentParser
 import Logging
 import NIOSSL
 import Synchronization
 import TextFormats
+import ServerAPI
 
 /// The files with which a process uses the HTTP API of replicas.
 struct CredentialOptions: ParsableArguments {

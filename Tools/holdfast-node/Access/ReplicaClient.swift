@@ -1,10 +1,11 @@
-#if Etcd
+#if Server
 import Foundation
 import NIOCore
 import NIOHTTP1
 import NIOPosix
 import NIOSSL
 import Platform
+import ServerAPI
 
 /// Reads from the HTTP API of replicas.
 struct ReplicaClient: Sendable {

@@ -1,4 +1,4 @@
-#if Etcd
+#if Server
 import NIOCore
 import NIOEmbedded
 import NIOSSL

@@ -1,6 +1,6 @@
-#if Etcd
-import HTTPTypes
+#if Server
 import Synchronization
+import ServerAPI
 
 /// The limits of the HTTP server.
 struct APILimits: Sendable {
@@ -11,12 +11,9 @@ struct APILimits: Sendable {
     /// The time after which a request without new bytes is refused.
     var stallSeconds = 30
 
-    /// The most bytes of one body.
-    static let bodyBytesMax = 96 << 20
-
     static let largeBody = BadRequest(
-        "A body has at most \(bodyBytesMax) bytes. Send fewer writes per call.",
-        .contentTooLarge,
+        "A body has at most \(APIRequest.bodyBytesMax) bytes. Send fewer writes per call.",
+        413,
         "tooLarge"
     )
 
@@ -24,7 +21,7 @@ struct APILimits: Sendable {
         BadRequest(
             "This replica has \(connections) connections, its limit. Close some, ask another replica, or raise "
                 + "--http-connections.",
-            .serviceUnavailable,
+            503,
             "overloaded"
         )
     }
@@ -33,7 +30,7 @@ struct APILimits: Sendable {
         BadRequest(
             "All requests together have more than \(bodyBytes) bytes, the limit of this replica. Nothing was changed. "
                 + "Repeat the request later, send fewer writes per call, or raise --http-bodies.",
-            .serviceUnavailable,
+            503,
             "overloaded"
         )
     }
@@ -42,7 +39,7 @@ struct APILimits: Sendable {
         BadRequest(
             "No byte of this request has arrived for \(stallSeconds) seconds, the limit. Nothing was changed. Send it "
                 + "again, or raise --http-stall.",
-            .requestTimeout,
+            408,
             "timeout"
         )
     }

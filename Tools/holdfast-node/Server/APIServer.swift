@@ -1,4 +1,4 @@
-#if Etcd
+#if Server
 import HTTPTypes
 import Hummingbird
 import HummingbirdCore
@@ -7,10 +7,11 @@ import NIOCore
 import NIOPosix
 import NIOSSL
 import Platform
+import ServerAPI
 
-/// The HTTP server of the replica's API, which reads each request completely before it answers.
+/// The HTTP server of the node's API, which reads each request completely before it answers.
 struct APIServer: Sendable {
-    typealias Handler = @Sendable (APIRequest) async -> Response
+    typealias Handler = @Sendable (APIRequest) async -> APIResponse
 
     /// The server closes a connection that has no request and no traffic for this time.
     private static let idleTimeout = TimeAmount.seconds(120)
@@ -22,8 +23,8 @@ struct APIServer: Sendable {
     var limits = APILimits()
     /// The certificate for the next connection; nil without TLS.
     var tls: @Sendable () -> NIOSSLContext? = { nil }
-    /// Throws ``BadRequest`` if the client may not send this request; called before its body is read.
-    var check: @Sendable (APIRequest, any Channel) throws -> Void = { _, _ in }
+    /// Sets the client's access, and throws ``BadRequest`` if it may not send this request; called before the body is read.
+    var admit: @Sendable (inout APIRequest, HTTPRequest, any Channel) throws -> Void = { _, _, _ in }
     /// Whether a request is answered on the event loop, which must not be kept busy for long.
     var isShort: @Sendable (APIRequest) -> Bool = { _ in false }
     /// Called once the server accepts connections.
@@ -76,19 +77,23 @@ struct APIServer: Sendable {
         _ channel: any Channel,
         _ bodies: BodyMemory
     ) async throws {
-        var call = APIRequest(request.head, from: channel.remoteAddress?.ipAddress ?? "an unknown address")
+        var call = APIRequest(
+            request.method.rawValue,
+            request.head.path ?? "",
+            from: channel.remoteAddress?.ipAddress ?? "an unknown address"
+        )
         defer { bodies.free(call.body.count) }
         var response: Response
         let length = request.headers[.contentLength].flatMap { Int($0) } ?? 0
         do {
-            try check(call, channel)
-            guard length <= APILimits.bodyBytesMax else { throw APILimits.largeBody }
+            try admit(&call, request.head, channel)
+            guard length <= APIRequest.bodyBytesMax else { throw APILimits.largeBody }
             // curl sends a large body only after this answer, or a second later.
             if request.headers[.expect]?.lowercased() == "100-continue" {
                 try await writer.writeInformationalHead(HTTPResponse(status: .continue))
             }
             for try await part in request.body {
-                guard call.body.count + part.readableBytes <= APILimits.bodyBytesMax else {
+                guard call.body.count + part.readableBytes <= APIRequest.bodyBytesMax else {
                     throw APILimits.largeBody
                 }
                 try bodies.take(part.readableBytes)
@@ -96,10 +101,10 @@ struct APIServer: Sendable {
             }
             let (complete, handler) = (call, handler)
             response = await withTaskExecutorPreference(isShort(call) ? nil : globalConcurrentExecutor) {
-                await handler(complete)
+                Response(await handler(complete))
             }
         } catch let refusal as BadRequest {
-            response = refusal.response
+            response = Response(refusal.response)
             // The rest of the body is not read.
             if length > 0 || request.headers[.transferEncoding] != nil { response.headers[.connection] = "close" }
         }

@@ -1,8 +1,9 @@
-#if Etcd
+#if Server
 import HTTPTypes
 import NIOCore
 import NIOHTTP1
 import TextFormats
+import ServerAPI
 
 /// Ends a connection as its client expects, and refuses what does not get as far as Hummingbird.
 ///
@@ -100,7 +101,7 @@ final class ConnectionRules: ChannelDuplexHandler {
 
     private func refuse(_ refusal: BadRequest, _ context: ChannelHandlerContext) {
         let body = ByteBuffer(string: refusal.json.line + "\n")
-        let status = HTTPResponseStatus(statusCode: refusal.status.code, reasonPhrase: refusal.status.reasonPhrase)
+        let status = HTTPResponseStatus(statusCode: refusal.status)
         let headers: HTTPHeaders = [
             "Content-Type": "application/json", "Content-Length": "\(body.readableBytes)", "Connection": "close",
         ]

@@ -1,4 +1,4 @@
-#if Etcd
+#if Server
 import HTTPTypes
 import Hummingbird
 import HummingbirdCore
@@ -9,6 +9,7 @@ import NIOSSL
 import Platform
 import ReplayStore
 import Synchronization
+import ServerAPI
 
 /// Prepares each connection for HTTP/1.1, with the newest certificate.
 struct APIChannel: ServerChildChannel {

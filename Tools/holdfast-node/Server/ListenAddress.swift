@@ -1,4 +1,4 @@
-#if Etcd
+#if Server
 import ArgumentParser
 import HTTPTransport
 import NIOCore

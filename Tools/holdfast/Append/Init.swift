@@ -40,9 +40,7 @@ struct Init: AsyncParsableCommand {
                 + "Default: all regions in one tier.",
             valueName: "a,b;c"
         ),
-        transform: { text in
-            try text.split(separator: ";", omittingEmptySubsequences: false).map { try regionsArgument(String($0)) }
-        }
+        transform: tiersArgument
     )
     var tiers: [[RegionID]] = []
     @Option(

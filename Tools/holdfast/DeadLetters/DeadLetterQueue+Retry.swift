@@ -45,12 +45,21 @@ extension DeadLetterQueue {
             let (retried, dropped, left) = try await argument.withStore { store in
                 let found = try await store.deadPositions(region, selection.selection)
                 try selection.checkFound(found, region, argument.store)
-                try await checkKeys(store, found)
-                let dropped = try await settleReplaced(store)
-                try await warnOfDelivered(store, found, dropped)
-                let retried = try await store.execute(.retryDead(region, selection.selection, below: .max)).settled
-                    .count
-                return (retried, dropped.count, try await store.statistics(of: region).dead)
+                // The check runs here, so that it also protects a service of an earlier release.
+                let checked: Members = ["force": store.usesSocket ? nil : true]
+                let retry = GuardedRetry(region, selection.selection, force ? .retry : dropReplaced ? .drop : .refuse)
+                let head = try await store.statistics(of: region).headPosition
+                let dead = force ? [] : try await store.deadPositions(region, .all)
+                let outcome = try await retry.run(store) { (command) async throws(HoldfastError) in
+                    guard case .retryDead = command else { return try await store.execute(command) }
+                    return try await store.execute(command, checked)
+                }
+                switch outcome {
+                case .refused(let refusal): throw failure(refusal)
+                case .done(let retried, let dropped):
+                    try await warnOfDelivered(store, first: found.subtracting(dropped).min(), dead, head: head)
+                    return (retried, dropped.count, try await store.statistics(of: region).dead)
+                }
             }
             try format.forObject.print([
                 Field("region", region), Field("retried", retried, as: "queued again"),
@@ -59,103 +68,56 @@ extension DeadLetterQueue {
             ])
         }
 
-        /// Drops the dead letters that a queued write replaces, and returns them; without the option, refuses the retry.
-        private func settleReplaced(_ store: StoreAccess) async throws -> Set<UInt64> {
-            guard !force else { return [] }
-            let replaced = try await store.replacedLetters(of: region, selection.selection)
-            guard !replaced.isEmpty else { return [] }
-            guard !dropReplaced else {
-                for part in DeadLetterSelection.positions(replaced).parts {
-                    try await store.execute(.dropDead(region, part, below: .max))
-                }
-                return replaced
+        private func failure(_ refusal: GuardedRetry.Refusal) -> Failure {
+            let command = "holdfast dlq retry \(shellQuoted(argument.store)) --region \(region)"
+            switch refusal {
+            case .replaced(let positions):
+                return Failure(
+                    .other,
+                    code: refusal.code,
+                    "Nothing was queued, because '\(region)' would end with old values: "
+                        + "\(counted(UInt64(positions.count), "dead letter")), the first at position \(positions[0]), would "
+                        + "follow newer writes of the same keys. Decide before those are sent. If a write replaces the whole "
+                        + "value of its key, drop the old ones with the command below. If every write counts, or the "
+                        + "receiver compares times or clocks, use --force instead of --drop-replaced.",
+                    next: "\(command) \(selection.words) --drop-replaced",
+                    [("region", region.json), ("positions", Array(positions.prefix(Self.positionsListed)).json)]
+                )
+            case .partOfKey(let letters):
+                let more = letters.count < GuardedRetry.lettersNamed ? "" : " and perhaps others"
+                return Failure(
+                    .other,
+                    code: refusal.code,
+                    "Under 'parkKey', all dead letters of a key must be retried together. Those at positions "
+                        + "\(letters.map(\.position).text)\(more) have the same keys and are not selected, so the retried "
+                        + "ones would be parked again. Nothing was queued.",
+                    next: "\(command) --key \(shellQuoted(letters[0].write.keyText))",
+                    [("region", region.json), ("positions", letters.map(\.position).json)]
+                )
             }
-            let positions = replaced.sorted()
-            let command = "holdfast dlq retry \(shellQuoted(argument.store)) --region \(region) \(selection.words)"
-            throw Failure(
-                .other,
-                code: "replaced",
-                "Nothing was queued, because '\(region)' would end with old values: "
-                    + "\(counted(UInt64(replaced.count), "dead letter")), the first at position \(positions[0]), would "
-                    + "follow newer writes of the same keys. Decide before those are sent. If a write replaces the whole value of its key, drop the old ones with "
-                    + "the command below. If every write counts, or the receiver compares times or clocks, use --force "
-                    + "instead of --drop-replaced.",
-                next: "\(command) --drop-replaced",
-                [("region", region.json), ("positions", positions.prefix(Self.positionsListed).map(\.json).json)]
-            )
         }
 
         /// Says that the region may already have newer writes of the same keys; the store does not keep the keys of
         /// delivered writes.
-        private func warnOfDelivered(
-            _ store: StoreAccess,
-            _ found: Set<UInt64>,
-            _ dropped: Set<UInt64>
-        ) async throws {
-            guard !force, let first = found.subtracting(dropped).min(), HoldfastTool.takesText,
+        ///
+        /// `first`: The position of the first retried letter.
+        /// `dead`, `head`: The positions of all dead letters and of the queue's head, before the retry.
+        private func warnOfDelivered(_ store: StoreAccess, first: UInt64?, _ dead: Set<UInt64>, head: UInt64)
+            async throws
+        {
+            guard !force, let first, HoldfastTool.takesText,
                 try await store.replaySettings(for: region).exhaustion != .parkKey
             else { return }
-            var dead = UInt64(dropped.count { $0 > first })
-            try await store.eachDeadLetter(region) { if $0.position >= first { dead += 1 } }
-            let passed = try await store.statistics(of: region).headPosition - first
-            guard passed > dead else { return }
+            let (passed, parked) = (head - min(head, first), UInt64(dead.count { $0 >= first }))
+            guard passed > parked else { return }
             talk(
-                "holdfast: \(counted(passed - dead, "later write has", "later writes have")) left the queue since. If one "
+                "holdfast: \(counted(passed - parked, "later write has", "later writes have")) left the queue since. If one "
                     + "had the key of a dead letter, '\(region)' now gets an older value after it, unless its receiver "
                     + "compares times or clocks."
             )
         }
 
-        /// Refuses to retry only some dead letters of a key, because they would be parked again, after the others.
-        private func checkKeys(_ store: StoreAccess, _ found: Set<UInt64>) async throws {
-            guard !selection.positions.isEmpty else { return }
-            guard try await store.replaySettings(for: region).exhaustion == .parkKey else { return }
-            var (chosen, left): (Set<[UInt8]>, [DeadLetter]) = ([], [])
-            try await store.eachDeadLetter(region) { letter in
-                if found.contains(letter.position) { chosen.insert(letter.write.key) }
-            }
-            try await store.eachDeadLetter(region) { letter in
-                guard left.count < Self.lettersNamed, !found.contains(letter.position) else { return }
-                if chosen.contains(letter.write.key) { left.append(letter) }
-            }
-            guard let first = left.first else { return }
-            let positions = left.map(\.position).text
-            let more = left.count < Self.lettersNamed ? "" : " and perhaps others"
-            throw Failure(
-                .other,
-                code: "partOfKey",
-                "Under 'parkKey', all dead letters of a key must be retried together. Those at positions "
-                    + "\(positions)\(more) have the same keys and are not selected, so the retried ones would be "
-                    + "parked again. Nothing was queued.",
-                next: "holdfast dlq retry \(shellQuoted(argument.store)) --region \(region) --key "
-                    + shellQuoted(first.write.keyText),
-                [("region", region.json), ("positions", left.map(\.position).json)]
-            )
-        }
-
-        /// The most positions that a message lists, and the JSON object for an error.
-        private static let (lettersNamed, positionsListed) = (8, 1000)
-    }
-}
-
-extension StoreAccess {
-    /// The positions of the selected dead letters.
-    func deadPositions(_ region: RegionID, _ selection: DeadLetterSelection) async throws -> Set<UInt64> {
-        var found: Set<UInt64> = []
-        try await eachDeadLetter(region) { letter in
-            if selection.matches(letter.position, letter.write) { found.insert(letter.position) }
-        }
-        return found
-    }
-
-    /// Calls `body` with every dead letter of a region, in the order of the positions; reads 256 at a time.
-    func eachDeadLetter(_ region: RegionID, _ body: (DeadLetter) -> Void) async throws {
-        var next: UInt64 = 0
-        while true {
-            let letters = try await deadLetters(of: region, from: next, limit: 256)
-            guard let last = letters.last else { return }
-            for letter in letters { body(letter) }
-            next = last.position + 1
-        }
+        /// The most positions in the JSON object for an error.
+        private static let positionsListed = 1000
     }
 }

@@ -9,7 +9,7 @@ struct Doctor: ParsableCommand {
         discussion: """
             This changes nothing, takes no lock, and works while another process has the store open. The exit code is \
             0 unless a check fails. Entries dropped by a limit and dead letters discarded with 'dlq drop' both count \
-            as dropped; 'holdfast lost' lists them with the reason.
+            as dropped; 'holdfast lost' lists them with the reason. With the URL of a node, only the data and the regions are checked.
 
             Example:
               holdfast doctor ./store
@@ -22,11 +22,12 @@ struct Doctor: ParsableCommand {
     func run() throws {
         argument.waitForReplica()
         let store = argument.store
-        guard FileSystem.exists(store + "/data.mdb") else {
+        let isRemote = RemoteNode.isURL(store)
+        guard isRemote || FileSystem.exists(store + "/data.mdb") else {
             throw HoldfastError(code: .notFound, message: "'\(store)/data.mdb' does not exist.").at(store)
         }
         var examination = Examination(store: store)
-        examination.lookAround()
+        if isRemote { try examination.lookAtNode() } else { examination.lookAround() }
         examination.lookInside()
         let printer = ListPrinter(format.forList)
         for result in examination.results {

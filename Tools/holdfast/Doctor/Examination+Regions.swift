@@ -6,16 +6,22 @@ extension Examination {
     private static let watchMilliseconds: Int64 = 1000
 
     mutating func lookAtRegions(_ state: StoreState, _ reader: StoreReader) {
-        let standing = standing(state, reader)
+        let (standing, errors) = (standing(state, reader), StoreLocation(store).sendErrors())
         let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
         for (status, queue) in state.regions {
             let before = results.count
-            if state.wal == nil { lookAtLosses(queue, state) } else { checkDatabase(queue, state) }
+            var health = Health.Region(status, queue, now: state.now)
+            if errors[queue.region] != nil || standing.contains(queue.region) { health.isFailing = true }
+            let problems = health.problems
+            if state.wal == nil { lookAtLosses(queue, problems, state) } else { checkDatabase(queue, state) }
             checkLateWrites(queue, state)
-            lookAtDelivery(queue, state, isStanding: standing.contains(queue.region))
-            lookAtLimits(queue)
+            if problems.contains(.paused) { explainPause(queue, state) }
+            if problems.contains(.sendsFail), state.superblock.backedUp == nil {
+                explainStall(queue, state, errors[queue.region])
+            }
+            if problems.contains(.nearLimit) { explainLimit(queue, state) }
             if queue.region == longest?.region, queue.storedBytes > 0 { adviseRoom(queue, state) }
-            lookAtRole(status, queue, state)
+            if problems.contains(.silent) || problems.contains(.awaitsReadmission) { explainRole(status, queue, state) }
             guard results.count == before else { continue }
             let queued = counted(queue.entries, "entry", "entries")
             note(.ok, "region \(queue.region)", "\(status.role.rawValue), \(status.state.rawValue), \(queued) queued.")
@@ -31,7 +37,8 @@ extension Examination {
     /// `verb`: The words of the command before the store's path; `rest`: those after it.
     private func advice(_ verb: String, _ rest: String, _ state: StoreState) -> String {
         let command = "holdfast \(verb) \(shellQuoted(store)) \(rest)"
-        if holder != nil, FileSystem.isSocket(StoreLocation(store).socket + "/" + DataFile.socketName) {
+        let place = StoreLocation(store)
+        if place.isRemote || holder != nil && FileSystem.isSocket(place.socket + "/" + DataFile.socketName) {
             return "Run: \(command)"
         }
         guard state.superblock.mode == .local else {
@@ -63,9 +70,9 @@ extension Examination {
         )
     }
 
-    private mutating func lookAtLosses(_ queue: QueueStatistics, _ state: StoreState) {
+    private mutating func lookAtLosses(_ queue: QueueStatistics, _ problems: [RegionProblem], _ state: StoreState) {
         let rest = "\(shellQuoted(store)) --region \(queue.region)"
-        if queue.needsResync {
+        if problems.contains(.needsResync) {
             let message = "Writes for this region are missing, so replay alone cannot bring it up to date."
             let action = advice("region clear-resync", "\(queue.region)", state)
             warn(queue, message, "First copy the data to it. \(action)")
@@ -76,21 +83,22 @@ extension Examination {
         if !gone.isEmpty {
             warn(queue, "Entries that this region never received: \(gone.text).", "Run: holdfast lost \(rest)")
         }
-        if queue.dead > 0 {
+        if problems.contains(.deadLetters) {
             let message = "This region has \(counted(queue.dead, "dead letter")): writes that it refused."
             warn(queue, message, "Run: holdfast dlq list \(rest)")
         }
     }
 
-    private mutating func lookAtLimits(_ queue: QueueStatistics) {
-        let action = "Replay and acknowledge."
-        if let limit = queue.limits.entriesMax, queue.entries >= limit - limit / 10 {
-            warn(queue, "Its queue has \(queue.entries) of at most \(limit) entries.", action)
-        }
-        if let limit = queue.limits.bytesMax, queue.storedBytes >= limit - limit / 10 {
-            let message = "Its queue has \(bytesText(queue.storedBytes)) of at most \(bytesText(limit))."
-            warn(queue, message, action)
-        }
+    private mutating func explainLimit(_ queue: QueueStatistics, _ state: StoreState) {
+        let limits = queue.limits
+        let uses = [
+            limits.entriesMax.map { "\(queue.entries) of at most \($0) entries" },
+            limits.bytesMax.map { "\(bytesText(queue.storedBytes)) of at most \(bytesText($0))" },
+            limits.ageMaxMilliseconds.map {
+                "an oldest entry of \(durationText(queue.oldestMilliseconds(at: state.now))), of at most \(durationText(Int64(clamping: $0)))"
+            },
+        ]
+        warn(queue, "Its queue has \(uses.compactMap(\.self).joined(separator: ", and ")).", "Replay and acknowledge.")
     }
 
     /// Says how to make room on a full disk by giving up half of the longest queue.
@@ -108,11 +116,12 @@ extension Examination {
 
     /// The regions whose queues have entries, but whose head does not move.
     private func standing(_ state: StoreState, _ reader: StoreReader) -> Set<RegionID> {
-        // A replica's queues are sent by the one that leads, and a backup's by nobody.
-        guard state.superblock.mode == .local, state.superblock.backedUp == nil else { return [] }
+        // Nobody sends the queues of a backup, and the files of a stopped replica do not show what the others do.
+        guard state.superblock.mode == .local || holder != nil, state.superblock.backedUp == nil else { return [] }
         let waiting = state.queues.filter { $0.entries > 0 && !$0.isPaused }
         guard holder != nil, !waiting.isEmpty else { return Set(waiting.map(\.region)) }
         System.sleep(milliseconds: Self.watchMilliseconds)
+        _ = StoreLocation(store).updateFiles(within: 5000)
         guard let later = try? reader.state().queues else { return [] }
         let same = waiting.filter { queue in
             later.contains { $0.queue == queue.queue && $0.headPosition == queue.headPosition }
@@ -120,15 +129,16 @@ extension Examination {
         return Set(same.map(\.region))
     }
 
-    private mutating func lookAtDelivery(_ queue: QueueStatistics, _ state: StoreState, isStanding: Bool) {
-        if queue.isPaused {
-            let why = queue.pauseReason.isEmpty ? "" : " (\(queue.pauseReason))"
-            let until = queue.pausedUntil.map { " until \($0.text)" } ?? ""
-            let message = "Replay to this region is paused\(until)\(why)."
-            return warn(queue, message, advice("region resume", "\(queue.region)", state))
-        }
+    private mutating func explainPause(_ queue: QueueStatistics, _ state: StoreState) {
+        let why = queue.pauseReason.isEmpty ? "" : " (\(queue.pauseReason))"
+        let until = queue.pausedUntil.map { " until \($0.text)" } ?? ""
+        warn(queue, "Replay to this region is paused\(until)\(why).", advice("region resume", "\(queue.region)", state))
+    }
+
+    /// `error`: That of the last send, if the store's service knows it.
+    private mutating func explainStall(_ queue: QueueStatistics, _ state: StoreState, _ error: String?) {
         // The queue of a diverged database stands still by design, and that region has been reported already.
-        guard isStanding, state.wal == nil || !queue.needsResync else { return }
+        guard state.wal == nil || !queue.needsResync else { return }
         let waiting = counted(queue.entries, "entry waits", "entries wait")
         if queue.attempts > 0 {
             let times = counted(UInt64(queue.attempts), "time")
@@ -141,6 +151,18 @@ extension Examination {
                 queue,
                 "The region has refused the write at position \(queue.headPosition) \(times), and \(waiting).",
                 "The log of the sending process has the region's answer. \(remedy)"
+            )
+        } else if let error {
+            warn(
+                queue,
+                "\(waiting), and the last send has failed: \(error).",
+                "Check the region's receiver. Sends are repeated."
+            )
+        } else if holder == nil, (try? FileLock.isHeld(ReplayTurns.lockPath(store, queue.region))) == true {
+            warn(
+                queue,
+                "\(waiting). 'holdfast replay' is running for this region, and does not get through.",
+                "The output of that command has the reason."
             )
         } else if holder == nil {
             warn(
@@ -161,8 +183,7 @@ extension Examination {
 
     // MARK: Roles
 
-    private mutating func lookAtRole(_ status: RegionStatus, _ queue: QueueStatistics, _ state: StoreState) {
-        guard status.state != .healthy || status.role == .demotedPrimary else { return }
+    private mutating func explainRole(_ status: RegionStatus, _ queue: QueueStatistics, _ state: StoreState) {
         if status.awaitsReadmission, state.wal != nil, queue.needsResync { return }
         let message = "This region is \(status.role.rawValue) and \(status.state.rawValue)"
         guard status.awaitsReadmission else {

@@ -1,6 +1,7 @@
 import Holdfast
 import LMDB
 import Platform
+import ToolOptions
 import Zstd
 
 /// The results of `doctor` so far.
@@ -63,7 +64,13 @@ struct Examination {
         }
         lookAtAddressSpace()
         let libraries = "LMDB \(LMDB.Environment.version), zstd \(FrameCodec.version)"
-        note(.ok, "versions", "holdfast \(toolVersion), \(libraries).")
+        note(.ok, "versions", "holdfast \(programVersion), \(libraries).")
+    }
+
+    /// Runs instead of ``lookAround()`` for a URL, since the files are on another machine.
+    mutating func lookAtNode() throws {
+        holder = try StoreLocation(store).owner().map(Advice.owner)
+        note(.ok, "node", "The node responds. To check its files and its disk, run 'holdfast doctor' on its machine.")
     }
 
     /// Checks that the files beside the data file are regular files.
@@ -130,9 +137,11 @@ struct Examination {
     /// Opens the store for reading, and checks its contents.
     mutating func lookInside() {
         do throws(HoldfastError) {
-            let reader = try StoreReader.open(store)
+            let place = StoreLocation(store)
+            let reader = try place.openReader()
             let size = try reader.size()
-            note(.ok, "data file", "Both meta pages are valid, and the file is complete (\(bytesText(size))).")
+            let found = place.isRemote ? "The node can read it" : "Both meta pages are valid, and the file is complete"
+            note(.ok, "data file", "\(found) (\(bytesText(size))).")
             let state = try reader.state()
             let superblock = state.superblock
             note(
@@ -152,7 +161,7 @@ struct Examination {
                         + "\(Advice.beside(store, "-restored")) --yes"
                 )
             }
-            lookAtClock(state)
+            if !place.isRemote { lookAtClock(state) }
             lookAtRegions(state, reader)
         } catch {
             let failure = Failure(error)

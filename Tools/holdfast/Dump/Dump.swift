@@ -32,6 +32,11 @@ struct Dump: ParsableCommand, Interruptible {
     var values = ValueForm.base64
 
     func validate() throws {
+        guard !consistent || !RemoteNode.isURL(argument.path.given) else {
+            throw ValidationError(
+                "--consistent needs a store that no process has open, so it does not work with a URL."
+            )
+        }
         guard values.carriesBytes else {
             throw ValidationError("A dump needs the values: --values must be hex, base64 or utf8.")
         }
@@ -46,7 +51,7 @@ struct Dump: ParsableCommand, Interruptible {
             consistent ? try ClosedStore(argument.store, otherwise: ", or dump without --consistent.") : nil
         defer { withExtendedLifetime(closed) {} }
         let staleness = consistent ? nil : argument.path.waitForReplica(milliseconds: 30_000)
-        let reader = try closed?.reader ?? StoreReader.open(argument.store)
+        let reader = try closed?.reader ?? StoreLocation(argument.path.given).openReader()
         let header = try reader.dumpHeader(withRows: !entriesOnly)
         var printer = DumpPrinter(entriesOnly: entriesOnly)
         do {

@@ -8,7 +8,7 @@ struct History: ParsableCommand {
         abstract: "List the events in the store's history, oldest first.",
         discussion: """
             The history has the latest events, as many as the configuration keeps. Before them come the last 256 \
-            changes each of the acting primary, of regions' states and of the configuration. Works while another \
+            changes each of the acting primary, of regions' states and of the configuration. A failover has its caller and its reason. Works while another \
             process has the store open.
 
             Example:
@@ -20,15 +20,17 @@ struct History: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        let events = try argument.openReader().look { (view) throws(HoldfastError) in try view.longHistory()
+        let entries = try argument.openReader().look { (view) throws(HoldfastError) in try view.historyEntries()
         }
         let printer = ListPrinter(format.forList)
-        for (number, event) in events {
+        for entry in entries {
+            let event = entry.event
+            let cause = entry.cause.map { "; by \($0.caller)" + ($0.reason.isEmpty ? "" : ": \($0.reason)") } ?? ""
             try printer.row(
-                event.json,
+                entry.json,
                 [
-                    Field("number", number), Field("time", event.at), Field("event", event.name),
-                    Field("region", event.region), Field("details", event.details),
+                    Field("number", entry.number), Field("time", event.at), Field("event", event.name),
+                    Field("region", event.region), Field("details", event.details + cause),
                 ]
             )
         }

@@ -37,7 +37,7 @@ struct Info: ParsableCommand {
         let reader = try argument.openReader()
         let (state, size) = (try reader.state(), try reader.size())
         let (superblock, machine) = (state.superblock, state.machine)
-        let user = try DirectoryLock.user(of: argument.store)
+        let user = try StoreLocation(argument.given).owner()
         let mode = superblock.mode == .local ? "local" : "replicated"
         let primary = machine.actingPrimary
         let format = format.flatMap { Format(rawValue: $0.rawValue) } ?? (Output.isTerminal ? .table : .json)
@@ -61,14 +61,13 @@ struct Info: ParsableCommand {
 
     private func printMetrics() throws {
         let reader = try argument.openReader()
-        let (size, user) = (try reader.size(), try DirectoryLock.user(of: argument.store))
+        let (size, user) = (try reader.size(), try StoreLocation(argument.given).owner())
         let exposition = try reader.look { (view) throws(HoldfastError) in
             StoreExposition(
                 path: argument.store,
                 state: try StoreState(view),
-                settled: try view.ledgerCounts(),
+                metrics: try QueueMetrics(view),
                 space: try view.space(),
-                limits: try view.totalLimits(),
                 fileBytes: size,
                 isOpen: user != nil
             )
@@ -82,7 +81,7 @@ struct Info: ParsableCommand {
 extension FailoverConfiguration {
     /// The settings of a deployment: one object in JSON, in the format that `simulate` and the node read; in a table,
     /// one line per setting.
-    fileprivate var fields: [Field] {
+    var fields: [Field] {
         let order = tiers.isEmpty ? "any region" : tiers.map(\.text).joined(separator: "; then ")
         return [
             Field(json: "configuration", json), Field(text: "automatic failover", automaticFailover ? "on" : "off"),

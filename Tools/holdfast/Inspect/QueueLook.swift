@@ -39,7 +39,7 @@ struct QueueLook: Sendable {
 extension QueueLook {
     /// Reads the store as of the last commit, even while another process writes to it.
     init(at path: String) throws(HoldfastError) {
-        self = try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        self = try StoreLocation(path).openReader().look { (view) throws(HoldfastError) in
             let state = try StoreState(view)
             var look = QueueLook(
                 store: state.superblock.store,
@@ -57,18 +57,6 @@ extension QueueLook {
                 try view.verifyDeadLetters(region, row)
             }
             return look
-        }
-    }
-
-    /// Adds what only the store's service knows; without an answer, the numbers from the files are still right.
-    mutating func askService(in directory: String) {
-        guard
-            let client = try? ControlClient(in: directory, within: 500, isOperator: true, store: { [store] in store }),
-            let health = try? client.ask(ControlMessage("health"), within: 500)
-        else { return }
-        for row in (try? health.members.required("regions", [Members].self)) ?? [] {
-            guard let region = try? row.required("region", RegionID.self) else { continue }
-            errors[region] = try? row.optional("lastError")
         }
     }
 

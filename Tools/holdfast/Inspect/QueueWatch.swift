@@ -40,7 +40,7 @@ struct QueueWatch {
             // Open the store each time, so that the numbers are current after a compaction or a restore, too.
             let place = StoreLocation(store)
             var look = try QueueLook(at: place.store)
-            look.askService(in: place.socket)
+            look.errors = place.sendErrors()
             state.hasNews = state.failure != nil
             if state.failure != nil { state.note = nil }
             state.failure = nil

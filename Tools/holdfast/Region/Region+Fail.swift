@@ -39,6 +39,7 @@ extension Region {
         )
         var primaryIsOff: UInt64?
         @OptionGroup var epoch: EpochOption
+        @OptionGroup var cause: ReasonOption
 
         func validate() throws {
             guard primaryIsOff == nil || successor == nil else {
@@ -60,7 +61,7 @@ extension Region {
                     force: force,
                     ifEpoch: epoch.ifEpoch
                 )
-                try await target.promote(command, ["primaryIsOff": primaryIsOff])
+                try await target.promote(command, ["primaryIsOff": primaryIsOff, "reason": cause.reason])
             } catch let error as HoldfastError where error.code == .noSecondaryAvailable {
                 var failure = Failure(error)
                 failure.next = "holdfast region plan \(shellQuoted(target.argument.store))"

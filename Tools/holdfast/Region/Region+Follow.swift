@@ -33,7 +33,7 @@ extension Region {
 
         func run() async throws {
             var (lead, followed, left) = (try Self.lead(in: path.openReader()), Lead?.none, count ?? .max)
-            var service = ServiceState(isExpected: StoreLocation(path.given).isReplica)
+            var service = ServiceState(isExpected: StoreLocation(path.given).isReplica || RemoteNode.isURL(path.given))
             while true {
                 if lead != followed, await follow(lead) {
                     let isJSON = format.format == .json || format.format == .jsonl
@@ -72,7 +72,7 @@ extension Region {
             }
             service.isAway(reason, lead)
             if waits { System.sleep(milliseconds: 250) }
-            return (try? Self.lead(in: StoreReader.open(path.store))) ?? lead
+            return (try? Self.lead(in: StoreLocation(path.given).openReader())) ?? lead
         }
 
         private static let answerMilliseconds: Int64 = 5000

@@ -58,15 +58,15 @@ extension Region {
         @OptionGroup var format: FormatOption
 
         func validate() throws {
-            let (day, large): (UInt64, UInt64) = (86_400_000, UInt64(UInt32.max))
-            try Self.check(batchEntries?.value, "--batch-entries", 1...UInt64(StoreLimits.callEntriesMax))
-            try Self.check(batchBytes?.bytes, "--batch-bytes", 1...UInt64(StoreLimits.callBytesMax), "1B to 64MiB")
-            try Self.check(rate?.most?.value, "--rate", 1...large)
-            try Self.check(bytesRate?.most?.bytes, "--bytes-rate", 1...UInt64.max, "1B or more")
-            try Self.check(timeout?.milliseconds, "--timeout", 1...day, "1ms to 1d")
-            try Self.check(attemptsMax?.most?.value, "--attempts-max", 1...large)
-            try Self.check(backoffBase?.milliseconds, "--backoff-base", 1...day, "1ms to 1d")
-            try Self.check(backoffMax?.milliseconds, "--backoff-max", 1...day, "1ms to 1d")
+            typealias Valid = ReplaySettings.Valid
+            try Self.check(batchEntries?.value, "--batch-entries", Valid.batchEntries)
+            try Self.check(batchBytes?.bytes, "--batch-bytes", Valid.batchBytes, "1B to 64MiB")
+            try Self.check(rate?.most?.value, "--rate", Valid.count)
+            try Self.check(bytesRate?.most?.bytes, "--bytes-rate", Valid.bytesRate, "1B or more")
+            try Self.check(timeout?.milliseconds, "--timeout", Valid.milliseconds, "1ms to 1d")
+            try Self.check(attemptsMax?.most?.value, "--attempts-max", Valid.count)
+            try Self.check(backoffBase?.milliseconds, "--backoff-base", Valid.milliseconds, "1ms to 1d")
+            try Self.check(backoffMax?.milliseconds, "--backoff-max", Valid.milliseconds, "1ms to 1d")
         }
 
         private static func check(

@@ -30,6 +30,7 @@ extension Region {
         )
         var within: LengthOfTime?
         @OptionGroup var epoch: EpochOption
+        @OptionGroup var cause: ReasonOption
 
         var afterInterruption: String? {
             Region.afterInterruptedChange
@@ -38,7 +39,7 @@ extension Region {
         func run() async throws {
             try await target.promote(
                 .switchover(target.region, ifEpoch: epoch.ifEpoch),
-                ["withinMs": within.map { UInt32(clamping: $0.milliseconds) }]
+                ["withinMs": within.map { UInt32(clamping: $0.milliseconds) }, "reason": cause.reason]
             )
         }
     }

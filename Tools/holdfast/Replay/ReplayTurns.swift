@@ -156,7 +156,7 @@ final class ReplayTurns: ReplayQueues {
 
     // MARK: The lock for sending
 
-    private static func lockPath(_ path: String, _ region: RegionID) -> String { "\(path)/replay-\(region).lock" }
+    static func lockPath(_ path: String, _ region: RegionID) -> String { "\(path)/replay-\(region).lock" }
 
     /// Locks the region for this process, so that no other process sends to it while the store is closed.
     ///

@@ -2,6 +2,7 @@ internal import Holdfast
 private import Logging
 internal import Platform
 internal import RegionFailover
+internal import ReplayFormat
 internal import ReplayStore
 
 extension Replica {
@@ -92,9 +93,10 @@ extension Replica {
         guard let machine = stateMachine.machine, let step = leases.overdueStep(machine, now: clock.now.time) else {
             return
         }
-        guard case .promotion(let promotion) = try await session.execute(step) else { return }
+        let command = step.caused(by: .detector, version: stateMachine.version)
+        guard case .promotion(let promotion) = try await session.execute(command) else { return }
         if machine.leases.closing?.kind == .automaticFailover { replaced.withLock { $0 += 1 } }
-        for event in promotion.events { options.logger.lead(event, by: "the failure detector") }
+        for event in promotion.events { options.logger.lead(event, by: LeadCause.detector.caller) }
     }
 
     /// Promotes another region if the acting primary is suspect and automatic failover is on.
@@ -115,9 +117,9 @@ extension Replica {
         guard (try? trial.demoteAndPromote(primary.region, pending: [:], now: stateMachine.time)) != nil else { return }
         do throws(HoldfastError) {
             let command = FailoverCommand.demoteAndPromote(primary.region, ifEpoch: machine.epoch)
-            let outcome = try await session.execute(command)
+            let outcome = try await session.execute(command.caused(by: .detector, version: stateMachine.version))
             replaced.withLock { $0 += 1 }
-            for event in outcome.events { options.logger.lead(event, by: "the failure detector") }
+            for event in outcome.events { options.logger.lead(event, by: LeadCause.detector.caller) }
         } catch {
             // The state has changed meanwhile. The next round decides again.
             guard error.code == .noSecondaryAvailable || error.code == .staleEpoch else { throw error }

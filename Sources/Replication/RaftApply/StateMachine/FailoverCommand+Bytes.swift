@@ -16,6 +16,7 @@ extension FailoverCommand {
         case heartbeat, observe, demoteAndPromote, switchover, readmit, pause, resume, clearResync, append, acknowledge
         case drain, setLimits, setTotalLimits, setReplaySettings, park, retryDead, dropDead, raiseVersion, setAttempts
         case replacePrimary, take, dropExcess, configureWithLease, setLease, closing, wal, appendFromOutbox
+        case withContext
     }
 
     /// Whether commands of this kind queue writes.
@@ -30,6 +31,7 @@ extension FailoverCommand {
             case .setLease: .setLease
             case .closing: .closing
             case .wal: .wal
+            case .withContext: .withContext
             case .appendFromOutbox: .appendFromOutbox
             case .heartbeat: .heartbeat
             case .observe: .observe
@@ -72,6 +74,11 @@ extension FailoverCommand {
         case .setLease(let lease): bytes.append(optional: lease) { $0.append(bigEndian: $1) }
         case .closing(let step): bytes = step.encoded()
         case .wal(let command): bytes = command.encoded()
+        case .withContext(let command, let context):
+            bytes.append(epoch: context.ifEpoch)
+            bytes.append(optional: context.ifRegions) { $0.append(regions: $1) }
+            bytes.append(optional: context.cause) { $0 += $1.encoded() }
+            bytes += [command.kind] + command.encoded()
         case .appendFromOutbox(let regions, let frames):
             bytes.append(regions: regions)
             bytes.append(frames: frames)
@@ -192,6 +199,7 @@ extension FailoverCommand {
             return .append(regions, try reader.frames(), ifEpoch: ifEpoch)
         case .appendFromOutbox: return .appendFromOutbox(try reader.regions(), try reader.frames())
         case .wal: return .wal(try WALCommand(&reader))
+        case .withContext: return try withContext(&reader)
         case .acknowledge: return try acknowledge(&reader)
         case .drain:
             return .drain(try reader.region("region"), max: try reader.number(UInt32.self, "most entries"))
@@ -235,6 +243,16 @@ extension FailoverCommand {
         let (force, ifEpoch) = (try reader.flag("force"), try reader.epoch())
         if hasLease { configuration.leaseMilliseconds = try reader.signed("lease") }
         return .configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)
+    }
+
+    private static func withContext(_ reader: inout ByteReader) throws(FormatError) -> Self {
+        var context = Context(ifEpoch: try reader.epoch())
+        if try reader.flag("regions") { context.ifRegions = try reader.regions() }
+        if try reader.flag("cause") { context.cause = try LeadCause(&reader) }
+        guard let kind = Kind(rawValue: try reader.byte("kind")), kind != .withContext, kind != .raiseVersion else {
+            throw FormatError("this kind of command cannot have a context")
+        }
+        return .withContext(try decode(kind, &reader), context)
     }
 
     private static func observe(_ reader: inout ByteReader) throws(FormatError) -> Self {

@@ -152,12 +152,14 @@ private struct Merge {
 enum StoredRows {
     case transaction(TransactionRows)
     case pages(PageRows)
+    case excerpt(ExcerptRows)
 
     /// The tables that exist.
     var tables: [Table] {
         switch self {
         case .transaction(let rows): Array(rows.databases.keys)
         case .pages(let rows): Array(rows.trees.keys)
+        case .excerpt(let rows): Array(rows.excerpt.counts.keys)
         }
     }
 
@@ -165,6 +167,7 @@ enum StoredRows {
         switch self {
         case .transaction(let rows): rows.databases[table] != nil
         case .pages(let rows): rows.trees[table] != nil
+        case .excerpt(let rows): rows.excerpt.counts[table] != nil
         }
     }
 
@@ -173,6 +176,7 @@ enum StoredRows {
         switch self {
         case .transaction(let rows): try rows.value(of: key, in: table)
         case .pages(let rows): try rows.value(of: key, in: table)
+        case .excerpt(let rows): try rows.value(of: key, in: table)
         }
     }
 
@@ -181,6 +185,7 @@ enum StoredRows {
         switch self {
         case .transaction(let rows): try rows.neighbours(of: key, in: table)
         case .pages(let rows): try rows.neighbours(of: key, in: table)
+        case .excerpt(let rows): try rows.neighbours(of: key, in: table)
         }
     }
 
@@ -198,6 +203,8 @@ enum StoredRows {
         switch self {
         case .transaction(let rows): try rows.scan(table, from: start, behind: front, body)
         case .pages(let rows): try rows.scan(table, from: start, behind: front, readsValues: readsValues, body)
+        // An excerpt includes the changes since the checkpoint, so `front` is empty.
+        case .excerpt(let rows): try rows.scan(table, from: start, readsValues: readsValues, body)
         }
     }
 
@@ -206,6 +213,7 @@ enum StoredRows {
         switch self {
         case .transaction(let rows): try rows.count(table)
         case .pages(let rows): Int(clamping: rows.trees[table]?.entries ?? 0)
+        case .excerpt(let rows): rows.excerpt.counts[table] ?? 0
         }
     }
 
@@ -214,6 +222,7 @@ enum StoredRows {
         switch self {
         case .transaction(let rows): try rows.space()
         case .pages(let rows): try rows.space()
+        case .excerpt(let rows): try rows.space()
         }
     }
 }

@@ -26,6 +26,7 @@ package final class StoreReader {
         /// One commit, the later changes from the journal, and the place in the reader table that keeps the commit's
         /// pages.
         case commit(PageFile, Meta, Tail, ReaderPlace)
+        case remote(RemoteStore)
     }
 
     package let path: String
@@ -94,6 +95,18 @@ package final class StoreReader {
             }
         } catch {
             throw error.at(path)
+        }
+    }
+
+    /// Opens a store on another machine; `fetch` gets an excerpt of its last commit.
+    package static func open(
+        remote address: String,
+        fetch: @escaping (RowExcerpt.Request) throws(HoldfastError) -> RowExcerpt
+    ) throws(HoldfastError) -> StoreReader {
+        do throws(HoldfastError) {
+            return try StoreReader(address, .remote(try RemoteStore(fetch)), nil, isComplete: true)
+        } catch {
+            throw error.at(address)
         }
     }
 
@@ -225,6 +238,7 @@ package final class StoreReader {
                 let snapshot = try pages { () throws(PageError) in try PageSnapshot(file, meta) }
                 return try body(try StoreView.open(snapshot, with: tail, isComplete: isComplete))
             case .pages(let file): return try look(file, body)
+            case .remote(let store): return try store.look(body)
             }
         } catch {
             throw error.at(path)
@@ -256,6 +270,7 @@ package final class StoreReader {
 
     /// The size of the data file in bytes.
     package func fileSize() throws(HoldfastError) -> Int64 {
-        try system { () throws(SystemError) in try File.openAnnounced(path + "/" + file).size() }
+        if case .remote(let store) = source { return store.excerpt.fileBytes }
+        return try system { () throws(SystemError) in try File.openAnnounced(path + "/" + file).size() }
     }
 }

@@ -60,8 +60,12 @@ package struct StoreView: RowReader, ~Copyable {
     ///
     /// If a queue is read in several transactions, each of them must begin there, since blocks are merged meanwhile.
     package func blockStart(of queue: UInt32, at position: UInt64) throws(HoldfastError) -> UInt64 {
-        let pair = try source.pair(upTo: Key.number(position), in: .queue(queue))
-        return pair.flatMap { try? Key.number(from: $0.key.span) } ?? position
+        try key(upTo: Key.number(position), in: .queue(queue)).flatMap { try? Key.number(from: $0.span) } ?? position
+    }
+
+    /// `key` if the table has it, and otherwise the last key before it; nil if there is none.
+    func key(upTo key: [UInt8], in table: Table) throws(HoldfastError) -> [UInt8]? {
+        try source.pair(upTo: key, in: table)?.key
     }
 
     /// Whether the values of a scan stay in memory until the view ends.
@@ -235,8 +239,11 @@ package struct StoreView: RowReader, ~Copyable {
     /// If their row is damaged there are none: a store can be opened without them, and 'holdfast check' reports the
     /// row.
     package func keptChanges() -> KeptChanges {
-        guard let fields = try? row(KeptChanges.key, in: .superblock) else { return KeptChanges() }
-        return (try? KeptChanges(decoding: fields.span)) ?? KeptChanges()
+        var kept = KeptChanges()
+        for key in [KeptChanges.key, LeadCauses.key] {
+            if let fields = try? row(key, in: .superblock) { _ = try? kept.merge(row: key, fields.span) }
+        }
+        return kept
     }
 
     /// The last events with their numbers, oldest first, and before them the changes that are kept longer.
@@ -278,6 +285,16 @@ package struct StoreView: RowReader, ~Copyable {
         try source.scan(table, from: start, body)
     }
 
+    /// Scans the values too, or only the keys.
+    func scan(
+        _ table: Table,
+        from start: [UInt8],
+        readsValues: Bool,
+        _ body: (_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> Bool
+    ) throws(HoldfastError) {
+        try source.scan(table, from: start, readsValues: readsValues, body)
+    }
+
     /// Calls `body` with each key from `start` on, in order, until it returns false; large values are not read.
     package func scanKeys(
         _ table: Table,
@@ -296,6 +313,10 @@ package struct StoreView: RowReader, ~Copyable {
         package var lastTransaction: UInt64
         /// Bytes of pages that are free inside the file.
         package var freeBytes: UInt64
+
+        package init(lastTransaction: UInt64, freeBytes: UInt64) {
+            (self.lastTransaction, self.freeBytes) = (lastTransaction, freeBytes)
+        }
     }
 
     /// Counts the free pages, which reads the whole free list.

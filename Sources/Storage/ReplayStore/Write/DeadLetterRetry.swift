@@ -78,7 +78,8 @@ extension ReplayStore {
         _ region: RegionID,
         _ selection: DeadLetterSelection,
         below end: UInt64,
-        now: Timestamp
+        now: Timestamp,
+        if check: @escaping @Sendable (inout StoreTransaction) throws(HoldfastError) -> Void = { _ in }
     ) async throws(HoldfastError) -> StoreTransaction.Settled {
         var before: (queue: UInt32, positions: [UInt64])?
         while true {
@@ -94,7 +95,8 @@ extension ReplayStore {
             before = (queue, retry.positions)
             let settled = try await transact(adding: retry.frames.map(\.storedBytesMax)) {
                 (transaction) throws(HoldfastError) in
-                try transaction.retryDead(region, retry)
+                try check(&transaction)
+                return try transaction.retryDead(region, retry)
             }
             // Another call has handled some of them in the meantime, so select again.
             if let settled { return settled }

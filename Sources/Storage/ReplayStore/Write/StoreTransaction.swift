@@ -359,6 +359,13 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Whether the transaction will be aborted.
     package var hasFailed: Bool { core.failure != nil }
 
+    /// Records who has caused the change of the primary among `events`, if there is one.
+    package mutating func attribute(_ events: [FailoverEvent], to cause: LeadCause) {
+        guard core.historyCapacity > 0, let epoch = events.lazy.compactMap(\.lead).last?.epoch else { return }
+        core.changesKept.causes.add(cause, epoch: epoch)
+        core.keptChanged = true
+    }
+
     /// Forces a commit even without changes.
     package mutating func touch() {
         core.changes += 1
@@ -389,7 +396,9 @@ package struct StoreTransaction: RowReader, ~Copyable {
             }
             FaultPoint.reach(.superblock)
         }
-        if core.keptChanged { try put(core.changesKept.encoded(), key: KeptChanges.key, in: .superblock) }
+        if core.keptChanged {
+            for (key, fields) in core.changesKept.rows { try put(fields, key: key, in: .superblock) }
+        }
         if core.eventsChanged {
             let key = Key.controller(ControllerRows.Name.events.rawValue)
             try put(ControllerRows.number(core.nextEvent), key: key, in: .controller)

@@ -150,7 +150,7 @@ package final class StoreBuilder {
         var superblock = superblock
         superblock.isIncomplete = false
         for (name, fields) in superblock.encoded() { try put(fields, key: Key.text(name.rawValue), in: .superblock) }
-        if kept != KeptChanges() { try put(kept.encoded(), key: KeptChanges.key, in: .superblock) }
+        for (key, fields) in kept.rows { try put(fields, key: key, in: .superblock) }
         try flush()
         FaultPoint.reach(.buildFinish)
         try sync()

@@ -185,10 +185,8 @@ package final class StoreLoader {
         do throws(FormatError) {
             let fields = try Row.open(value.span, key: key, in: table)
             switch table {
-            case .superblock where key == KeptChanges.key:
-                kept = try KeptChanges(decoding: fields.span)
-                return
             case .superblock:
+                if try kept.merge(row: key, fields.span) { return }
                 guard let name = Superblock.Name(rawValue: String(decoding: key, as: UTF8.self)) else { return }
                 superblockRows[name] = fields
                 return

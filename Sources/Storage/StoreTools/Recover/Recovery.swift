@@ -178,7 +178,7 @@ struct Recovery {
         for (name, fields) in superblock.encoded() {
             try loader.put(fields, key: Key.text(name.rawValue), in: .superblock)
         }
-        try loader.put(rows.kept.encoded(), key: KeptChanges.key, in: .superblock)
+        for (key, fields) in rows.kept.rows { try loader.put(fields, key: key, in: .superblock) }
         _ = try loader.finish(destination, leftMeanwhile: [])
         return results
     }

@@ -75,11 +75,7 @@ struct SalvagedRows {
         } else if (try? DictionaryRow.read(key, value.span)) != nil {
             dictionaries[key] = value
         } else if let fields = try? Row.open(value.span, key: key, in: .superblock) {
-            if key == KeptChanges.key, let found = try? KeptChanges(decoding: fields.span) {
-                // The later commit has the later change.
-                if found.changes.last?.number ?? 0 >= kept.changes.last?.number ?? 0 { kept = found }
-                return true
-            }
+            if (try? kept.merge(row: key, fields.span)) == true { return true }
             guard let name = Superblock.Name(rawValue: String(decoding: key, as: UTF8.self)) else { return true }
             // The next queue's number only increases.
             if name == .queues, let known = superblock[name], !known.lexicographicallyPrecedes(fields) { return true }

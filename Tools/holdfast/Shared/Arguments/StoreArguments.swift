@@ -36,7 +36,10 @@ struct StoreArgument: ParsableArguments {
 
 /// The store argument of the other verbs, which never wait for another process.
 struct StorePath: ParsableArguments {
-    @Argument(help: ArgumentHelp("The store's directory.", valueName: "store"), completion: .directory)
+    @Argument(
+        help: ArgumentHelp("The store's directory, or the URL of a node.", valueName: "store"),
+        completion: .directory
+    )
     var given: String
 
     /// The directory with the store's files, which is below the given one for a replica.
@@ -62,6 +65,21 @@ struct EpochOption: ParsableArguments {
     var ifEpoch: UInt64?
 }
 
+/// The reason for a change of the acting primary.
+struct ReasonOption: ParsableArguments {
+    @Option(help: "The reason, which the history records; at most \(LeadCause.bytesMax) bytes.")
+    var reason: String?
+
+    func validate() throws {
+        guard reason?.utf8.count ?? 0 > LeadCause.bytesMax else { return }
+        throw ValidationError("--reason has more than \(LeadCause.bytesMax) bytes.")
+    }
+}
+
+@Sendable func tiersArgument(_ text: String) throws -> [[RegionID]] {
+    try text.split(separator: ";", omittingEmptySubsequences: false).map { try regionsArgument(String($0)) }
+}
+
 @Sendable func regionArgument(_ text: String) throws -> RegionID {
     do throws(FailoverError) {
         return try RegionID(text)
@@ -76,6 +94,7 @@ struct EpochOption: ParsableArguments {
 
 /// Refuses an empty path, which usually comes from an empty shell variable.
 func checkPath(_ path: String, _ what: String = "The store's directory") throws {
+    if RemoteNode.isURL(path) { try RemoteNode.check(path) }
     guard path.isEmpty else { return }
     throw ValidationError("\(what) has no name: give a path, such as ./store.")
 }

@@ -50,7 +50,7 @@ extension HoldfastError {
         case .damaged: "holdfast check \(store) --level full"
         // No command on the store shows this limit.
         case .full where field == "fileSize" || !FileSystem.exists(path + "/data.mdb"): nil
-        case .needsResync where (try? StoreReader.open(path).superblock().hasWAL) == true:
+        case .needsResync where (try? StoreLocation(path).openReader().superblock().hasWAL) == true:
             "holdfast replication status \(store)"
         case .needsResync: region.map { "holdfast region clear-resync \(store) \($0)" }
         case .full, .replayPending, .positionOutOfRange: "holdfast queues \(store)"
@@ -186,7 +186,7 @@ enum Advice {
 
     /// The names of a store's regions; empty where the store cannot be read.
     static func regions(of path: String) -> [String] {
-        (try? StoreReader.open(path).regions().map(\.rawValue)) ?? []
+        (try? StoreLocation(path).openReader().regions().map(\.rawValue)) ?? []
     }
 
     /// The process that has a store open, as text: its number, its host and its start.

@@ -36,7 +36,7 @@ extension StorePath {
     /// Opens the store for reading, with every write that was acknowledged before.
     func openReader() throws(HoldfastError) -> StoreReader {
         waitForReplica()
-        return try StoreReader.open(store)
+        return try StoreLocation(given).openReader()
     }
 }
 
@@ -47,14 +47,7 @@ extension StoreArgument {
 extension StoreLocation {
     var isReplica: Bool { socket != store }
 
-    /// Connects to the service that has the store open; nil if none listens.
-    func connect(within milliseconds: Int64) throws(HoldfastError) -> ControlClient? {
-        try ControlClient(in: socket, within: milliseconds, isOperator: true) { () throws(HoldfastError) in
-            try StoreReader.open(store).superblock().store
-        }
-    }
-
-    fileprivate func updateFiles(within milliseconds: Int64) -> Staleness? {
+    func updateFiles(within milliseconds: Int64) -> Staleness? {
         guard isReplica, (try? DirectoryLock.user(of: store)) != nil else { return nil }
         do throws(HoldfastError) {
             guard let client = try connect(within: milliseconds) else {

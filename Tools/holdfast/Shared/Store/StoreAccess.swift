@@ -33,6 +33,8 @@ final class StoreAccess: StoreReading {
 
     /// Whether this process has the store open, so that others must wait.
     var isOwn: Bool { present is OwnControl }
+    /// Whether the requests go to a control socket, whose service can be an earlier release.
+    var usesSocket: Bool { present is ServiceControl }
     var now: Timestamp { present.now }
     var codec: FrameCodec { present.codec }
 
@@ -106,6 +108,7 @@ final class StoreAccess: StoreReading {
         endsBySignals: Bool,
         _ isInterrupted: @escaping @Sendable () -> Bool = { false }
     ) async throws(HoldfastError) -> any Control {
+        guard !RemoteNode.isURL(path) else { return try await RemoteControl.connect(path) }
         let end = System.elapsedMilliseconds + WaitOption.milliseconds
         var mayWait = WaitOption.isOn
         while true {
@@ -224,4 +227,39 @@ private struct ServiceControl: Control {
         if client.isReplica { _ = try? await answer(ControlMessage("look")) }
         client.end()
     }
+}
+
+/// A store behind the HTTP API of a node.
+private struct RemoteControl: Control {
+    let codec: FrameCodec
+    private let node: RemoteNode
+    /// The node's time minus this machine's boot clock.
+    private let zero: Timestamp
+    /// Runs the blocking calls.
+    private let queue: DispatchQueue
+
+    static func connect(_ url: String) async throws(HoldfastError) -> Self {
+        let queue = DispatchQueue(label: "holdfast.client")
+        return try await onQueue(queue) { () throws(HoldfastError) in
+            let node = try RemoteNode(url)
+            let codec = try node.openReader().codec
+            let hello = try node.ask(ControlMessage("hello", ["version": ControlMessage.version]), within: 60_000)
+            let now = try hello.read { (members) throws(JSONError) in try members.required("nowMs", Timestamp.self) }
+            return Self(codec: codec, node: node, zero: now.advanced(by: -System.elapsedMilliseconds), queue: queue)
+        }.get()
+    }
+
+    var now: Timestamp { zero.advanced(by: System.elapsedMilliseconds) }
+
+    func read<Value: Sendable>(
+        _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
+    ) async throws(HoldfastError) -> Value {
+        try await onQueue(queue) { () throws(HoldfastError) in try node.openReader().look(body) }.get()
+    }
+
+    func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
+        try await onQueue(queue) { () throws(HoldfastError) in try node.ask(request, within: -1) }.get()
+    }
+
+    func close() {}
 }

@@ -1,5 +1,6 @@
 import Holdfast
 import Platform
+import TextFormats
 
 /// Where the files and the socket are for a path on the command line.
 ///
@@ -10,6 +11,9 @@ struct StoreLocation: Sendable {
     let store: String
     /// The directory in which a service has its socket.
     let socket: String
+
+    /// Whether the path is the URL of a node; ``store`` and ``socket`` are that URL then.
+    var isRemote: Bool { RemoteNode.isURL(store) }
 
     init(_ path: String) {
         guard FileSystem.exists(path + "/" + DataFile.name) else {
@@ -22,6 +26,34 @@ struct StoreLocation: Sendable {
         let real = FileSystem.realPath(path)
         let parent = FileSystem.parent(of: real)
         (store, socket) = (path, Self.current(parent) == real ? parent : path)
+    }
+
+    /// Opens the store for reading, as it is now.
+    func openReader() throws(HoldfastError) -> StoreReader {
+        isRemote ? try RemoteNode(store).openReader() : try StoreReader.open(store)
+    }
+
+    /// The process that has the store open for writing; nil if there is none.
+    func owner() throws -> String? { isRemote ? try RemoteNode(store).owner() : try DirectoryLock.user(of: store) }
+
+    /// Connects to the service that has the store open; nil if none listens.
+    func connect(within milliseconds: Int64) throws(HoldfastError) -> (any ServiceConnection)? {
+        guard !isRemote else { return try RemoteNode(store) }
+        return try ControlClient(in: socket, within: milliseconds, isOperator: true) { () throws(HoldfastError) in
+            try StoreReader.open(store).superblock().store
+        }
+    }
+
+    /// The error of the last send to each region, as far as the store's service knows it.
+    func sendErrors() -> [RegionID: String] {
+        let health = try? connect(within: 500)?.ask(ControlMessage("health"), within: 500)
+        var errors: [RegionID: String] = [:]
+        for row in (try? health?.members.required("regions", [Members].self)) ?? [] {
+            if let region = try? row.required("region", RegionID.self) {
+                errors[region] = try? row.optional("lastError")
+            }
+        }
+        return errors
     }
 
     /// The store that a replica's directory names; nil for another directory.

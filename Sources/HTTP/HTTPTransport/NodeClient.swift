@@ -1,0 +1,139 @@
+private import Curl
+private import Dispatch
+internal import FoundationEssentials
+package import Holdfast
+private import Platform
+internal import TextFormats
+
+/// Reads and changes the store of a `holdfast-node` through its HTTP API; each call blocks until the response.
+package struct NodeClient: Sendable {
+    /// An excerpt and one more row, in base64.
+    private static let responseBytesMax = 4 * RowExcerpt.bytesMax
+
+    private let base: String
+    private let headers: [String: String]
+    private let tls: HTTPClientTLS
+
+    /// `address`: The URL of the API, to which the routes are appended.
+    package init(_ address: HTTPAddress, token: String?, _ tls: HTTPClientTLS) {
+        base = String(address.text.reversed().drop { $0 == "/" }.reversed())
+        (headers, self.tls) = (token.map { ["Authorization": "Bearer \($0)"] } ?? [:], tls)
+    }
+
+    /// Fetches rows of the last commit, and the description of the process that has the store open.
+    package func read(_ request: RowExcerpt.Request) throws(HoldfastError) -> (excerpt: RowExcerpt, owner: String?) {
+        let body = try post("/read", request.json.text, seconds: 60, isChange: false)
+        do throws(JSONError) {
+            let members = Members(json: try JSON(parsing: body)) ?? [:]
+            return (try RowExcerpt(members), try members.optional("openedBy"))
+        } catch {
+            throw notANode(error.description)
+        }
+    }
+
+    /// Executes a request of the control protocol; `milliseconds` limits the wait for the response, unless it is negative.
+    package func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
+        // A failover responds after the leases, and a switchover may take an hour.
+        let isLong = ["fail", "switchover"].contains(request.kind)
+        let seconds = milliseconds >= 0 ? UInt64(milliseconds / 1000 + 1) : isLong ? 2 * 3600 : 300
+        let isChange = ControlOperation.all[request.kind]?.role != .read
+        let body = try post("/control", request.linked, seconds: seconds, isChange: isChange)
+        guard let answer = try? ControlMessage(decoding: body[...]) else {
+            throw notANode("it is not a control message")
+        }
+        guard answer.kind == "ok" else { throw try answer.read(HoldfastError.init) }
+        return answer
+    }
+
+    private func post(_ route: String, _ body: [UInt8], seconds: UInt64, isChange: Bool) throws(HoldfastError)
+        -> [UInt8]
+    {
+        var request: CurlRequest
+        do {
+            let address = try HTTPAddress(base + route)
+            request = try CurlRequest(
+                "POST",
+                address.url,
+                as: address.text,
+                type: "text/plain",
+                headers,
+                tls,
+                body: body
+            )
+        } catch {
+            throw HoldfastError(code: .invalidConfiguration, message: "\(error)")
+        }
+        (request.silenceSecondsMax, request.wholeBodyBytesMax) = (seconds, Self.responseBytesMax)
+        // A repeated append of writes without an identity would queue them twice.
+        request.needsNewConnection = isChange
+        switch Self.send(request) {
+        case .failure(let error): throw unanswered(error.reason, isInDoubt: isChange && error.isSent)
+        case .success(let answer) where answer.isBroken:
+            throw unanswered("the response was cut off", isInDoubt: isChange)
+        case .success(let answer) where answer.status == 200: return answer.body
+        case .success(let answer): throw refusal(answer, isChange: isChange)
+        }
+    }
+
+    /// Waits on a thread outside the cooperative pool, because the caller may be blocking that pool's only thread.
+    private static func send(_ request: CurlRequest) -> Result<CurlAnswer, CurlError> {
+        let (result, done) = (Lock<Result<CurlAnswer, CurlError>?>(nil), DispatchSemaphore(value: 0))
+        Task(executorPreference: executor) {
+            do throws(CurlError) {
+                let answer = try await CurlClient.send(request)
+                result.withLock { $0 = .success(answer) }
+            } catch {
+                result.withLock { $0 = .failure(error) }
+            }
+            done.signal()
+        }
+        done.wait()
+        guard let result = result.withLock({ $0 }) else { preconditionFailure("the task sets the result first") }
+        return result
+    }
+
+    private static let executor: HandedExecutor = {
+        let queue = DispatchQueue(label: "holdfast.node-client")
+        return HandedExecutor { queue.async(execute: $0) }
+    }()
+
+    // MARK: Errors
+
+    private func refusal(_ answer: CurlAnswer, isChange: Bool) -> HoldfastError {
+        let error = (try? JSON(parsing: answer.body)).flatMap(Members.init(json:)).flatMap {
+            try? $0.optional("error", Members.self)
+        }
+        let message = (try? error?.required("message", String.self)) ?? answer.excerpt
+        if [401, 403].contains(answer.status) {
+            return HoldfastError(
+                code: .notPermitted,
+                message: "The node refuses the request: \(message) Set HOLDFAST_TOKEN to one of its tokens."
+            )
+        }
+        guard let error, let known = try? HoldfastError(error) else {
+            let reason = "the status \(answer.status)" + (answer.configurationError.map { ". \($0)" } ?? "")
+            return answer.isTemporaryError
+                ? unanswered("a proxy returned \(reason)", isInDoubt: isChange) : notANode("it has \(reason)")
+        }
+        return message.hasPrefix("There is no POST") ? notANode("it lacks the routes for the tool") : known
+    }
+
+    private func unanswered(_ reason: String, isInDoubt: Bool) -> HoldfastError {
+        let effect =
+            isInDoubt
+            ? "The outcome is unknown: check the state before you repeat the command."
+            : "This request has changed nothing. Check the URL and whether the node runs, or use another replica."
+        return HoldfastError(
+            code: isInDoubt ? .outcomeUnknown : .closed,
+            message: "\(base) does not respond: \(reason). \(effect)"
+        )
+    }
+
+    private func notANode(_ reason: String) -> HoldfastError {
+        HoldfastError(
+            code: .unknownCommand,
+            message:
+                "The response of \(base) is not that of a current holdfast-node: \(reason). Check the URL, or update the node."
+        )
+    }
+}

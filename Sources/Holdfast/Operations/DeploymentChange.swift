@@ -1,0 +1,90 @@
+package import RegionFailover
+package import ReplayFormat
+package import ReplayStore
+package import TextFormats
+
+/// The changes to a deployment that a request names; everything else keeps its value.
+package struct DeploymentChange: Sendable {
+    package static let members = [
+        "local", "regions", "tiers", "suspectAfterMs", "historyCapacity", "detectorPauseAfterMs", "automaticFailover",
+        "leaseMs", "entriesMax", "bytesMax", "force", "add", "remove",
+    ]
+
+    /// The configuration after the change.
+    package private(set) var configuration: FailoverConfiguration
+    /// The regions before the change; nil if it creates the deployment.
+    private let regionsBefore: [RegionID]?
+    /// Whether a region may be removed although it has queued writes.
+    private let force: Bool
+    /// The limits for every queue; the outer nil keeps a limit, and the inner one removes it.
+    private var (entriesMax, bytesMax): (UInt64??, UInt64??)
+
+    /// Parses a request; `present` is nil if there is no deployment yet.
+    package init(_ json: JSON, changing present: FailoverConfiguration?) throws(JSONError) {
+        let members = try BodyMembers(json, known: Self.members)
+        var local = present?.local
+        if let name = try members.read("local", \.stringValue, "a string") { local = try BodyMembers.region(name.json) }
+        let regions = try members.regions("regions") ?? present?.regions
+        guard let local else { throw JSONError("\"local\" is missing.") }
+        guard let regions else { throw JSONError("\"regions\" is not a list of names.") }
+        configuration = present ?? FailoverConfiguration(local: local, regions: regions)
+        (configuration.local, configuration.regions, regionsBefore) = (local, regions, present?.regions)
+        force = try members.read("force", \.boolValue, "true or false") ?? false
+        if members.names("entriesMax") { entriesMax = .some(try members.number("entriesMax")) }
+        if members.names("bytesMax") { bytesMax = .some(try members.number("bytesMax")) }
+        try changeSettings(members)
+        try changeRegions(members)
+    }
+
+    private mutating func changeSettings(_ members: BodyMembers) throws(JSONError) {
+        func number(_ name: String) throws(JSONError) -> Int64? {
+            try members.read(name, \.signedValue, "a whole number")
+        }
+        if let tiers = try members.read("tiers", \.elements, "a list of lists of names") {
+            configuration.tiers = try tiers.map { (tier) throws(JSONError) in
+                guard let names = tier.elements else { throw JSONError("\"tiers\" is not a list of lists of names.") }
+                return try names.map(BodyMembers.region)
+            }
+        }
+        if let after = try number("suspectAfterMs") { configuration.suspectAfterMilliseconds = after }
+        if let capacity = try number("historyCapacity") { configuration.historyCapacity = Int(clamping: capacity) }
+        if members.names("detectorPauseAfterMs") {
+            configuration.detectorPauseAfterMilliseconds = try number("detectorPauseAfterMs")
+        }
+        if let automatic = try members.read("automaticFailover", \.boolValue, "true or false") {
+            configuration.automaticFailover = automatic
+        }
+        if members.names("leaseMs") { configuration.leaseMilliseconds = try number("leaseMs") }
+    }
+
+    /// Adding a present region or removing an absent one changes nothing, so that a request can be repeated.
+    private mutating func changeRegions(_ members: BodyMembers) throws(JSONError) {
+        for region in try members.regions("add") ?? [] where !configuration.regions.contains(region) {
+            configuration.regions.append(region)
+        }
+        guard let removed = try members.regions("remove") else { return }
+        configuration.regions.removeAll(where: removed.contains)
+        let tiers = configuration.tiers.map { $0.filter { !removed.contains($0) } }.filter { !$0.isEmpty }
+        // Without any tier, every region could be promoted. So the last tier stays, and the change is refused.
+        if !tiers.isEmpty { configuration.tiers = tiers }
+    }
+
+    /// The limits of a queue after the change.
+    package func limits(changing present: QueueLimits) -> QueueLimits {
+        var limits = present
+        (limits.entriesMax, limits.bytesMax) = (entriesMax ?? present.entriesMax, bytesMax ?? present.bytesMax)
+        return limits
+    }
+
+    /// Applies the change.
+    package func perform(on target: any ControlTarget, ifEpoch: UInt64?) async throws(HoldfastError) -> [FailoverEvent]
+    {
+        let command = FailoverCommand.configure(configuration, limits: nil, force: force, ifEpoch: ifEpoch)
+        let events = try await target.perform(command, if: FailoverCommand.Context(ifRegions: regionsBefore)).events
+        for queue in try await target.store.statistics() {
+            let limits = limits(changing: queue.limits)
+            if limits != queue.limits { _ = try await target.perform(.setLimits(queue.region, limits), adding: []) }
+        }
+        return events
+    }
+}

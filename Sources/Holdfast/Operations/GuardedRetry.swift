@@ -1,0 +1,128 @@
+package import RegionFailover
+internal import ReplayFormat
+package import ReplayStore
+
+/// A retry of dead letters that is refused if it would leave the region with old values.
+package struct GuardedRetry: Sendable {
+    /// What happens to a dead letter whose key has a newer write in the queue.
+    package enum Policy: Sendable {
+        case refuse, drop, retry
+    }
+
+    package enum Refusal: Sendable {
+        /// Under `parkKey`, these letters have the keys of selected ones, which would therefore be parked again.
+        case partOfKey([DeadLetter])
+        /// The letters at these positions, in ascending order, would follow newer writes of their keys.
+        case replaced([UInt64])
+    }
+
+    package enum Outcome: Sendable {
+        case done(retried: UInt64, dropped: Set<UInt64>)
+        case refused(Refusal)
+    }
+
+    /// The most letters in a refusal with `partOfKey`.
+    package static let lettersNamed = 8
+
+    private let region: RegionID
+    private let selection: DeadLetterSelection
+    private let policy: Policy
+
+    package init(_ region: RegionID, _ selection: DeadLetterSelection, _ policy: Policy) {
+        (self.region, self.selection, self.policy) = (region, selection, policy)
+    }
+
+    /// Checks the selection in `store`, and then gives its commands to `perform`.
+    package func run(
+        _ store: some StoreReading,
+        perform: (FailoverCommand) async throws(HoldfastError) -> FailoverOutcome
+    ) async throws(HoldfastError) -> Outcome {
+        let others = try await otherLettersOfKeys(store)
+        guard others.isEmpty else { return .refused(.partOfKey(others)) }
+        let replaced = policy == .retry ? [] : try await store.replacedLetters(of: region, selection)
+        if !replaced.isEmpty {
+            guard policy == .drop else { return .refused(.replaced(replaced.sorted())) }
+            for part in DeadLetterSelection.positions(replaced).parts {
+                _ = try await perform(.dropDead(region, part, below: .max))
+            }
+        }
+        return .done(
+            retried: try await perform(.retryDead(region, selection, below: .max)).settled.count,
+            dropped: replaced
+        )
+    }
+
+    private func otherLettersOfKeys(_ store: some StoreReading) async throws(HoldfastError) -> [DeadLetter] {
+        guard case .positions(let positions) = selection,
+            try await store.replaySettings(for: region).exhaustion == .parkKey
+        else { return [] }
+        var (keys, others): (Set<[UInt8]>, [DeadLetter]) = ([], [])
+        try await store.eachDeadLetter(region) { letter in
+            if positions.contains(letter.position) { keys.insert(letter.write.key) }
+            return true
+        }
+        try await store.eachDeadLetter(region) { letter in
+            if keys.contains(letter.write.key), !positions.contains(letter.position) { others.append(letter) }
+            return others.count < Self.lettersNamed
+        }
+        return others
+    }
+}
+
+extension GuardedRetry.Refusal {
+    /// The error code on every surface.
+    package var code: String {
+        switch self {
+        case .partOfKey: "partOfKey"
+        case .replaced: "replaced"
+        }
+    }
+
+    /// The message for a client of the HTTP API or of the socket.
+    package func message(_ region: RegionID) -> String {
+        switch self {
+        case .partOfKey(let letters):
+            "Under 'parkKey', all dead letters of a key must be retried together. Position \(letters[0].position) has the "
+                + "same key. Nothing was queued. Add it, or select with 'key'."
+        case .replaced(let positions):
+            "Nothing was queued, because '\(region)' would end with old values: \(positions.count) dead letters, the first "
+                + "at position \(positions[0]), would follow newer writes of the same keys. If a write replaces the whole "
+                + "value of its key, add 'dropReplaced=true'. If every write counts, or the receiver compares times or "
+                + "clocks, add 'force=true'."
+        }
+    }
+}
+
+extension StoreReading {
+    /// Calls `body` with the dead letters of a region in the order of their positions, until it returns false.
+    package func eachDeadLetter(_ region: RegionID, from start: UInt64 = 0, _ body: (DeadLetter) -> Bool)
+        async throws(HoldfastError)
+    {
+        var next = start
+        while true {
+            let letters = try await read { [next] (view) throws(HoldfastError) in
+                var (letters, bytes): ([DeadLetter], Int) = ([], 0)
+                try view.deadLetters(of: region, from: next) { (letter) throws(HoldfastError) in
+                    letters.append(letter)
+                    bytes += letter.write.rawBytes
+                    return letters.count < 256 && bytes < view.lookBytes
+                }
+                return letters
+            }
+            guard let last = letters.last, letters.allSatisfy(body) else { return }
+            next = last.position + 1
+        }
+    }
+
+    /// The positions of the selected dead letters.
+    package func deadPositions(_ region: RegionID, _ selection: DeadLetterSelection) async throws(HoldfastError) -> Set<
+        UInt64
+    > {
+        var found: Set<UInt64> = []
+        try await eachDeadLetter(region) { letter in
+            if selection.matches(letter.position, letter.write) { found.insert(letter.position) }
+            return true
+        }
+        return found
+    }
+}

@@ -1,0 +1,72 @@
+package import ReplayFormat
+internal import ReplayStore
+package import TextFormats
+
+// The valid values of a queue's settings, and requests that change some of them.
+
+extension ReplaySettings {
+    package static let names = standard.members("r").all.map(\.0)
+
+    /// The valid values of the settings.
+    package enum Valid {
+        package static let batchEntries = 1...UInt64(StoreLimits.callEntriesMax)
+        package static let batchBytes = 1...UInt64(StoreLimits.callBytesMax)
+        /// For the rate and the attempts.
+        package static let count = 1...UInt64(UInt32.max)
+        package static let bytesRate = 1...UInt64.max
+        /// For the timeout and the backoff.
+        package static let milliseconds: ClosedRange<UInt64> = 1...86_400_000
+    }
+
+    /// The settings with the changes that a request names; null removes a limit.
+    package func changed(by json: JSON) throws(JSONError) -> Self {
+        let members = try BodyMembers(json, known: Self.names)
+        func number(_ name: String, _ range: ClosedRange<UInt64>) throws(JSONError) -> UInt32? {
+            try members.number(name, range).map { UInt32(clamping: $0) }
+        }
+        var settings = self
+        settings.batchEntriesMax = try number("batchEntries", Valid.batchEntries) ?? batchEntriesMax
+        settings.batchBytesMax = try number("batchBytes", Valid.batchBytes) ?? batchBytesMax
+        settings.timeoutMilliseconds = try number("timeoutMs", Valid.milliseconds) ?? timeoutMilliseconds
+        settings.backoffBaseMilliseconds = try number("backoffBaseMs", Valid.milliseconds) ?? backoffBaseMilliseconds
+        settings.backoffMaxMilliseconds = try number("backoffMaxMs", Valid.milliseconds) ?? backoffMaxMilliseconds
+        if members.names("rate") { settings.entriesPerSecondMax = try number("rate", Valid.count) }
+        if members.names("bytesRate") { settings.bytesPerSecondMax = try members.number("bytesRate", Valid.bytesRate) }
+        if members.names("attemptsMax") { settings.attemptsMax = try number("attemptsMax", Valid.count) }
+        if let name = try members.read("exhausted", \.stringValue, "a string") {
+            guard let exhaustion = Exhaustion(name: name) else {
+                throw JSONError("\"exhausted\" is '\(name)'; give halt, park or parkKey.")
+            }
+            settings.exhaustion = exhaustion
+        }
+        guard settings.backoffBaseMilliseconds <= settings.backoffMaxMilliseconds else {
+            throw JSONError(
+                "\"backoffBaseMs\" is \(settings.backoffBaseMilliseconds); give at most \"backoffMaxMs\", which is "
+                    + "\(settings.backoffMaxMilliseconds)."
+            )
+        }
+        return settings
+    }
+}
+
+extension QueueLimits {
+    package static let names = ["entries", "bytes", "ageMs", "overflow", "sharePercent"]
+
+    /// The limits with the changes that a request names; null removes a limit.
+    package func changed(by json: JSON) throws(JSONError) -> Self {
+        _ = try BodyMembers(json, known: Self.names)
+        // The first member with a name counts.
+        return try Self(Members((Members(json: json)?.all ?? []) + members.all))
+    }
+}
+
+extension TotalLimits {
+    /// The limits with the changes that a request names; null removes a limit.
+    package func changed(by json: JSON) throws(JSONError) -> Self {
+        let members = try BodyMembers(json, known: ["entries", "bytes"])
+        return Self(
+            entriesMax: members.names("entries") ? try members.number("entries") : entriesMax,
+            bytesMax: members.names("bytes") ? try members.number("bytes") : bytesMax
+        )
+    }
+}

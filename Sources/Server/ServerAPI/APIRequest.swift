@@ -1,0 +1,62 @@
+package import Holdfast
+
+/// A request to the HTTP API.
+package struct APIRequest: Sendable {
+    /// What the client has shown of itself.
+    package enum Access: Sendable {
+        /// The server has no tokens, so every client may do everything.
+        case unrestricted
+        case missingToken
+        case unknownToken
+        case token(Role, name: String?)
+
+        package var hasValidToken: Bool { if case .token = self { true } else { false } }
+    }
+
+    /// The most bytes of one body.
+    package static let bodyBytesMax = 96 << 20
+
+    package let method: String
+    package let path: String
+    let query: Query
+    /// The address of the client.
+    private let client: String
+    /// The complete body.
+    package var body: [UInt8]
+    package var access = Access.missingToken
+
+    /// `target`: The path with the query.
+    package init(_ method: String, _ target: String, from client: String = "an unknown address", body: [UInt8] = []) {
+        (self.method, self.client, self.body) = (method, client, body)
+        let parts = target.split(separator: "?", maxSplits: 1, omittingEmptySubsequences: false)
+        path = String(parts.first ?? "")
+        query = Query(parts.count > 1 ? parts[1] : "")
+    }
+
+    /// The request and its sender, for the log and the history.
+    var caller: String {
+        guard case .token(_, let name?) = access else { return "\(method) \(path) from \(client)" }
+        return "\(name), \(method) \(path) from \(client)"
+    }
+
+    /// Throws ``BadRequest`` unless the client has this role; `what` needs it.
+    func require(_ needed: Role, for what: String) throws(BadRequest) {
+        switch access {
+        case .unrestricted: return
+        case .missingToken: throw BadRequest("Send a token: 'Authorization: Bearer TOKEN'.", 401, "unauthorized")
+        case .unknownToken:
+            throw BadRequest(
+                "This replica does not know the token. Its file --http-tokens lists the valid ones.",
+                401,
+                "unauthorized"
+            )
+        case .token(let role, _):
+            guard role < needed else { return }
+            throw BadRequest(
+                "\(what) needs a token with the role '\(needed)'; this one has '\(role)'.",
+                403,
+                "forbidden"
+            )
+        }
+    }
+}

@@ -1,0 +1,83 @@
+internal import Holdfast
+package import TextFormats
+
+/// A response of the HTTP API.
+package struct APIResponse: Sendable {
+    package enum Body: Sendable {
+        case bytes([UInt8])
+        /// A file, which the server sends in pieces.
+        case file(path: String, size: Int)
+    }
+
+    /// A list ends after the entry with which it reaches this size.
+    static let listBytes = 1 << 20
+
+    package var status: Int
+    package var headers: [String: String] = [:]
+    package var body = Body.bytes([])
+
+    package init(status: Int) { self.status = status }
+
+    package init(_ status: Int = 200, type: String, _ body: [UInt8]) {
+        (self.status, headers, self.body) = (status, ["Content-Type": type], .bytes(body))
+    }
+
+    /// One JSON object, or a list of them.
+    static func json(_ json: JSON, _ status: Int = 200) -> Self { lines([json], status) }
+
+    /// Several objects, one per line.
+    static func lines(_ objects: [JSON], _ status: Int = 200) -> Self {
+        var text: [UInt8] = []
+        for object in objects {
+            object.write(into: &text)
+            text.append(UInt8(ascii: "\n"))
+        }
+        return Self(status, type: "application/json", text)
+    }
+
+    static func text(_ text: String, _ status: Int = 200) -> Self {
+        Self(status, type: "text/plain; version=0.0.4", Array(text.utf8))
+    }
+}
+
+/// A request that is refused before it reaches the controller.
+package struct BadRequest: Error {
+    package var message: String
+    package var status: Int
+    var code: String
+
+    package init(_ message: String, _ status: Int = 400, _ code: String = "badRequest") {
+        (self.message, self.status, self.code) = (message, status, code)
+    }
+
+    package var json: JSON { .object([("error", .object([("code", .string(code)), ("message", .string(message))]))]) }
+
+    package var response: APIResponse {
+        var response = APIResponse.json(json, status)
+        if status == 401 { response.headers["WWW-Authenticate"] = "Bearer" }
+        return response
+    }
+}
+
+extension HoldfastError {
+    /// The HTTP status for each error code.
+    var httpStatus: Int {
+        switch code {
+        case .unknownRegion: 404
+        case .invalidConfiguration, .positionOutOfRange, .identityConflict, .malformedRequest: 400
+        case .noSecondaryAvailable, .illegalTransition, .replayPending, .needsResync, .staleEpoch, .identityBelowFloor,
+            .notConfigured, .sessionExpired, .alreadyExists:
+            409
+        case .tooLarge: 413
+        case .full: 507
+        case .outcomeUnknown: 504
+        case .overloaded, .logUnavailable, .notLeader, .cancelled: 503
+        default: 500
+        }
+    }
+
+    static let awaitsConfigure = HoldfastError(
+        code: .notConfigured,
+        message: "There is no deployment yet. Create one with POST /configure."
+    )
+}

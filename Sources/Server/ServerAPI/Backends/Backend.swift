@@ -1,0 +1,65 @@
+package import Holdfast
+package import Logging
+package import RaftApply
+
+/// The store behind the HTTP API: a local one, or a replica.
+package protocol Backend: Sendable {
+    /// The node's name.
+    var name: String { get }
+    var logger: Logger { get }
+    /// Executes the changes; nil while a local node has no store.
+    var target: (any ControlTarget)? { get }
+    /// The error that has stopped the store; nil while it works.
+    var failure: HoldfastError? { get }
+    /// The parts that only a replica has; nil for a local store.
+    var replicated: ReplicaBackend? { get }
+
+    /// Returns when reads are as fresh as `consistency` says.
+    func wait(for consistency: ReadConsistency) async throws(HoldfastError)
+
+    /// The deployment and its queues as of one commit.
+    func view(_ consistency: ReadConsistency) async throws(HoldfastError) -> ReplicaView
+
+    /// Creates the store for the first `/configure` unless it exists; returns whether it did.
+    func create(_ change: () throws -> DeploymentChange) async throws -> Bool
+}
+
+extension Backend {
+    /// The index of the last applied log entry; 0 for a local store.
+    var appliedIndex: UInt64 { replicated?.replica.stateMachine.applied.index ?? 0 }
+    /// Whether this node sends the queues.
+    var isSending: Bool { replicated?.replica.isLeading ?? true }
+    /// The time from which the ages of entries are computed.
+    var time: Timestamp { replicated?.replica.stateMachine.time ?? target?.now ?? Timestamp(milliseconds: 0) }
+
+    func requireTarget() throws(HoldfastError) -> any ControlTarget {
+        guard let target else { throw .awaitsConfigure }
+        return target
+    }
+
+    /// The store, once it is as fresh as `consistency` says.
+    func store(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> ReplayStore {
+        try await wait(for: consistency)
+        return try requireTarget().store
+    }
+
+    /// Like ``view(_:)``, but throws if there is no deployment.
+    func deployment(_ consistency: ReadConsistency) async throws(HoldfastError) -> (
+        machine: FailoverMachine, view: ReplicaView
+    ) {
+        let view = try await view(consistency)
+        guard let machine = view.machine else { throw .awaitsConfigure }
+        return (machine, view)
+    }
+
+    func requireReplica(for request: APIRequest) throws -> ReplicaBackend {
+        guard let replicated else {
+            throw BadRequest(
+                "\(request.path) is only for replicas, and this node has a local store.",
+                409,
+                "notReplicated"
+            )
+        }
+        return replicated
+    }
+}

@@ -1,0 +1,94 @@
+package import Holdfast
+package import Logging
+private import Platform
+package import RaftApply
+
+/// A standalone store in the node's directory.
+///
+/// A store cannot exist without a deployment. So in an empty directory, the node waits for the first `/configure`, or for
+/// `holdfast init`.
+package final class LocalBackend: Backend {
+    package let name: String
+    private let path: String
+    private let options: StoreOptions
+    private let controller = Lock<RegionFailoverController?>(nil)
+    /// Whether a task is opening or creating the store.
+    private let isBusy = Lock(false)
+
+    /// Opens the store at `path` if there is one.
+    package init(_ name: String, at path: String, options: StoreOptions) async throws(HoldfastError) {
+        (self.name, self.path, self.options) = (name, path, options)
+        try await openIfPresent()
+    }
+
+    package var logger: Logger { options.logger }
+    package var replicated: ReplicaBackend? { nil }
+
+    /// As on replicas, a primary that receives its queue has not shown that it serves clients.
+    package var target: (any ControlTarget)? { controller.withLock { $0 }.map { OwnQueues($0, hearsPrimary: false) } }
+
+    package var failure: HoldfastError? {
+        do throws(HoldfastError) { try target?.store.checkUsable() } catch { return error }
+        return nil
+    }
+
+    package func wait(for consistency: ReadConsistency) throws(HoldfastError) { try target?.store.checkUsable() }
+
+    package func view(_ consistency: ReadConsistency) async throws(HoldfastError) -> ReplicaView {
+        guard let target else { return ReplicaView(index: 0, machine: nil, queues: []) }
+        return try await target.read { (view) throws(HoldfastError) in try ReplicaView(view, index: 0) }
+    }
+
+    package func create(_ change: () throws -> DeploymentChange) async throws -> Bool {
+        try await exclusively {
+            try await openIfPresent()
+            guard target == nil else { return false }
+            let change = try change()
+            let created = try await RegionFailoverController.create(
+                at: path,
+                configuration: change.configuration,
+                limits: change.limits(changing: .unlimited),
+                options: options
+            )
+            controller.withLock { $0 = created }
+            return true
+        }
+    }
+
+    /// Runs the failure detector and `work` once the store exists, until the task is cancelled or the store fails.
+    package func run(_ work: @escaping @Sendable (any ControlTarget) async throws -> Void) async throws {
+        while target == nil {
+            try await Task.sleep(for: .milliseconds(50))
+            do {
+                if FileSystem.exists(path + "/" + DataFile.name) { try await exclusively { try await openIfPresent() } }
+            } catch let error as HoldfastError where error.code == .inUse {
+                // The program that has created the store has not closed it yet.
+            }
+        }
+        guard let controller = controller.withLock({ $0 }), let target else { return }
+        try await withThrowingDiscardingTaskGroup { group in
+            group.addTask { try await work(target) }
+            // The node is not the service of its region, so it sends no heartbeats for that region.
+            if let failure = await controller.tickUntilCancelled(isLocalAlive: false) { throw failure }
+        }
+    }
+
+    package func close() async { await controller.withLock { $0 }?.close() }
+
+    private func openIfPresent() async throws(HoldfastError) {
+        guard target == nil else { return }
+        do throws(HoldfastError) {
+            let opened = try await RegionFailoverController.open(at: path, options: options)
+            controller.withLock { $0 = opened }
+        } catch {
+            // A directory that has lost its store must not get a new one, which would hide the loss.
+            guard error.code == .notFound, error.reason == nil else { throw error }
+        }
+    }
+
+    private func exclusively<Value>(_ body: () async throws -> Value) async throws -> Value {
+        while isBusy.withLock({ exchange(&$0, with: true) }) { try await Task.sleep(for: .milliseconds(5)) }
+        defer { isBusy.withLock { $0 = false } }
+        return try await body()
+    }
+}

@@ -1,0 +1,67 @@
+package import Holdfast
+package import Logging
+package import RaftApply
+package import TextFormats
+
+/// What a replica knows of its log and of the other replicas.
+package protocol Cluster: Sendable {
+    /// The addresses of the log's servers, and the prefix of its keys.
+    var place: (endpoints: [String], prefix: String) { get }
+
+    /// The index of the log's last entry.
+    func lastIndex() async throws(HoldfastError) -> UInt64
+    func look() async throws(HoldfastError) -> ClusterLook
+    /// Throws if the log takes no writes.
+    func checkWrites() async throws(HoldfastError)
+    /// The response of another replica to a `GET`; nil if there is none in time.
+    func get(_ url: String, within milliseconds: Int64) async -> JSON?
+    func publishSnapshot(of replica: Replica) async throws(HoldfastError)
+    /// The path of a snapshot that this replica offers.
+    func path(ofSnapshot name: String) -> String
+}
+
+/// A replica of a replicated controller.
+package struct ReplicaBackend: Backend {
+    let controller: ReplicatedController
+    let cluster: any Cluster
+    package let target: (any ControlTarget)?
+
+    package init(_ controller: ReplicatedController, _ cluster: any Cluster) {
+        (self.controller, self.cluster, target) = (controller, cluster, controller.target)
+    }
+
+    var replica: Replica { controller.replica }
+    package var name: String { replica.options.name }
+    package var logger: Logger { replica.options.logger }
+    package var failure: HoldfastError? { replica.stateMachine.failure }
+    package var replicated: ReplicaBackend? { self }
+
+    package func wait(for consistency: ReadConsistency) async throws(HoldfastError) {
+        try await replica.wait(for: consistency)
+    }
+
+    package func view(_ consistency: ReadConsistency) async throws(HoldfastError) -> ReplicaView {
+        try await controller.view(consistency)
+    }
+
+    /// A replica has its store from the start.
+    package func create(_ change: () throws -> DeploymentChange) -> Bool { false }
+
+    /// The state of all replicas; nil if the log does not answer in time.
+    func look(within milliseconds: Int64) async -> ClusterLook? {
+        await within(milliseconds) { try? await cluster.look() }
+    }
+
+    /// Why the log takes no writes now; nil while it does.
+    func writeFailure() async -> String? {
+        let failure = await within(1000) { () -> String? in
+            do throws(HoldfastError) {
+                try await cluster.checkWrites()
+                return ""
+            } catch {
+                return error.message
+            }
+        }
+        return failure.map { $0.isEmpty ? nil : $0 } ?? "etcd does not answer."
+    }
+}

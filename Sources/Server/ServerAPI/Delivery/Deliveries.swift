@@ -1,0 +1,205 @@
+internal import Holdfast
+package import Logging
+internal import Platform
+internal import Synchronization
+internal import TextFormats
+
+/// The results of this process's sends to each region, for the log, the metrics and the status.
+package final class Deliveries: Sendable {
+    enum Reason: String, CaseIterable, Sendable {
+        /// The receiver refused the writes.
+        case refused
+        /// The receiver did not answer, or is overloaded.
+        case unavailable
+        /// The send took longer than the settings allow.
+        case timeout
+        /// The receiver answered with another address.
+        case misdirected
+    }
+
+    /// A send that failed.
+    struct Failure: Sendable {
+        var reason: Reason
+        /// The error, in the receiver's words if it sent any.
+        var text: String
+        /// The positions that were sent.
+        var positions: ClosedRange<UInt64>
+        /// The identity of the first write that was sent.
+        var write: WriteIdentity?
+        var attempt: Int
+        /// When the send failed, in milliseconds since 1970.
+        var at: Int64
+
+        /// The position of the refused write; nil until the write was sent alone, and refused.
+        var refusedPosition: UInt64? { reason == .refused && positions.count == 1 ? positions.lowerBound : nil }
+    }
+
+    private struct Region: Sendable {
+        var failed: [Reason: UInt64] = [:]
+        /// The last failure; nil after a successful send.
+        var failure: Failure?
+        /// The last refusal in the log: its position, whether the write was sent alone, and when it was logged.
+        var logged: (position: UInt64, isAlone: Bool, at: Int64)?
+    }
+
+    private let regions = Mutex<[RegionID: Region]>([:])
+    /// The regions to which this process sends while it leads.
+    let receivers: Receivers
+    private let logger: Logger
+    private static let logEveryMilliseconds: Int64 = 60_000
+
+    package init(_ receivers: Receivers, _ logger: Logger) { (self.receivers, self.logger) = (receivers, logger) }
+
+    /// Returns a target that sends to `target`, and records the results.
+    func watching(_ target: any ReplayTarget, _ store: ReplayStore) -> any ReplayTarget {
+        WatchedTarget(target: target, deliveries: self, store: store)
+    }
+
+    private struct WatchedTarget: ReplayTarget {
+        var target: any ReplayTarget
+        var deliveries: Deliveries
+        var store: ReplayStore
+
+        func send(_ batch: ReplayBatch) async throws {
+            try await deliveries.record(batch, store) { try await target.send(batch) }
+        }
+
+        func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
+            guard let batch else { return try await target.exchange(message, for: nil) }
+            return try await deliveries.record(batch, store) { try await target.exchange(message, for: batch) }
+        }
+
+        func probe() async throws { try await target.probe() }
+    }
+
+    private func record<Value>(
+        _ batch: ReplayBatch,
+        _ store: ReplayStore,
+        _ send: () async throws -> Value
+    )
+        async throws -> Value
+    {
+        let begun = System.elapsedMilliseconds
+        do {
+            let value = try await send()
+            regions.withLock { $0[batch.region]?.failure = nil }
+            return value
+        } catch {
+            let milliseconds = System.elapsedMilliseconds - begun
+            if let (reason, text) = await judge(error, after: milliseconds, batch.region, store) {
+                note(reason, text, batch)
+            }
+            throw error
+        }
+    }
+
+    /// The reason and the text of an error; nil if the send ended because the service stopped.
+    private func judge(
+        _ error: any Error,
+        after milliseconds: Int64,
+        _ region: RegionID,
+        _ store: ReplayStore
+    ) async -> (Reason, String)? {
+        switch error {
+        case let error as RegionUnavailable: return (.unavailable, error.description)
+        case let error as ReplayMisdirected: return (.misdirected, error.description)
+        case is CancellationError:
+            // In a new task, because this one is cancelled and cannot read anything.
+            let settings = await Task { try? await store.replaySettings(for: region) }.value
+            guard let most = settings?.timeoutMilliseconds, milliseconds >= Int64(most) else { return nil }
+            return (.timeout, "no answer within \(most) ms")
+        default: return (.refused, "\(error)")
+        }
+    }
+
+    private func note(_ reason: Reason, _ text: String, _ batch: ReplayBatch) {
+        let failure = Failure(
+            reason: reason,
+            text: text,
+            positions: batch.first...max(batch.first, batch.through),
+            write: batch.entries.first?.write.identity,
+            attempt: batch.attempt,
+            at: System.wallMilliseconds
+        )
+        let isNews = regions.withLock { regions -> Bool in
+            var region = regions[batch.region] ?? Region()
+            defer { regions[batch.region] = region }
+            region.failed[reason, default: 0] += 1
+            region.failure = failure
+            let (now, isAlone) = (System.elapsedMilliseconds, failure.refusedPosition != nil)
+            if let logged = region.logged, logged.position == batch.first, logged.isAlone == isAlone,
+                now - logged.at < Self.logEveryMilliseconds
+            {
+                return false
+            }
+            if reason == .refused { region.logged = (batch.first, isAlone, now) }
+            return true
+        }
+        // The replay service logs every other failure.
+        if reason == .refused, isNews { log(failure, batch.region) }
+    }
+
+    private func log(_ failure: Failure, _ region: RegionID) {
+        var metadata: Logger.Metadata = [
+            "holdfast.region": "\(region)", "holdfast.position": "\(failure.positions.lowerBound)",
+            "holdfast.attempt": "\(failure.attempt)", "holdfast.error": "\(failure.text)",
+        ]
+        guard failure.refusedPosition != nil else {
+            metadata["holdfast.last"] = "\(failure.positions.upperBound)"
+            logger.warning(
+                "The region refused a batch; sending smaller ones to find the refused write",
+                metadata: metadata
+            )
+            return
+        }
+        if let write = failure.write {
+            metadata["holdfast.origin"] = "\(write.origin)"
+            metadata["holdfast.incarnation"] = "\(write.incarnation)"
+            metadata["holdfast.sequence"] = "\(write.sequence)"
+        }
+        logger.warning("The region refused a write; later writes wait", metadata: metadata)
+    }
+
+    // MARK: Reporting
+
+    /// Every region to which this process sends while it leads, with its last failure and how many sends have failed.
+    ///
+    /// A failure is reported until its first write has left the queue, for example as a dead letter.
+    func all(_ queues: [QueueStatistics]) -> [(region: RegionID, failure: Failure?, failed: [Reason: UInt64])] {
+        let heads = Dictionary(queues.map { ($0.region, $0.headPosition) }) { first, _ in first }
+        let names = receivers.current.keys.sorted()
+        return regions.withLock { regions in
+            names.map { name in
+                let region = regions[name] ?? Region()
+                let isOpen = heads[name].map { $0 <= region.failure?.positions.lowerBound ?? 0 } ?? false
+                return (name, isOpen ? region.failure : nil, region.failed)
+            }
+        }
+    }
+
+    func json(_ queues: [QueueStatistics]) -> JSON {
+        .array(
+            all(queues).map { region, failure, failed in
+                let counts = Reason.allCases.map { ($0.rawValue, JSON.unsigned(failed[$0, default: 0])) }
+                return .object([
+                    ("region", .string(region.rawValue)), ("failed", .object(counts)),
+                    ("failure", failure?.json ?? .null),
+                ])
+            }
+        )
+    }
+}
+
+extension Deliveries.Failure {
+    fileprivate var json: JSON {
+        .object(
+            JSON.members([
+                "reason": .string(reason.rawValue), "message": .string(text), "first": .unsigned(positions.lowerBound),
+                "last": .unsigned(positions.upperBound), "origin": write.map { .string($0.origin.rawValue) },
+                "incarnation": write.map { .unsigned($0.incarnation) },
+                "sequence": write.map { .unsigned($0.sequence) },
+                "attempt": .unsigned(UInt64(attempt)), "atMs": .integer(at),
+            ])
+        )
+    }
+}

@@ -1,0 +1,36 @@
+package import HTTPTransport
+package import Holdfast
+private import Platform
+package import TextFormats
+
+/// How the node reaches a region.
+package struct Receiver: Sendable, Equatable {
+    package var address: HTTPAddress
+    package var headers: [String: String] = [:]
+    /// A file with more headers, which is read for each request.
+    package var headersPath: String?
+    package var tls = HTTPClientTLS()
+
+    package init(_ address: HTTPAddress) { self.address = address }
+
+    var sink: HTTPSink {
+        var sink = HTTPSink(address)
+        (sink.headers, sink.headersPath, sink.tls) = (headers, headersPath, tls)
+        return sink
+    }
+
+    /// Throws if a file cannot be used.
+    package func checkFiles() throws(TextFile.Fault) { _ = try (sink.readHeaders(), tls.read()) }
+}
+
+/// The receivers of all regions, which can change while the node runs.
+package final class Receivers: Sendable {
+    private let all: Lock<[RegionID: Receiver]>
+
+    package init(_ all: [RegionID: Receiver]) { self.all = Lock(all) }
+
+    package var current: [RegionID: Receiver] {
+        get { all.withLock { $0 } }
+        set { all.withLock { $0 = newValue } }
+    }
+}

@@ -1,0 +1,71 @@
+internal import HTTPTransport
+package import Holdfast
+private import Logging
+
+/// Sends the queue of each region that has a receiver; runs on a local node, and on the leading replica.
+package struct RegionReplays: Sendable {
+    private let target: any ControlTarget
+    private let member: String
+    private let deliveries: Deliveries
+
+    private static let pollInterval = Duration.milliseconds(200)
+
+    /// `member`: The node's name, which the receivers get.
+    package init(_ target: any ControlTarget, member: String, _ deliveries: Deliveries) {
+        (self.target, self.member, self.deliveries) = (target, member, deliveries)
+    }
+
+    /// Runs until the task is cancelled; regions and receivers can be added, changed and removed meanwhile.
+    package func run() async throws {
+        try await withThrowingDiscardingTaskGroup { group in
+            var (started, reported): (Set<RegionID>, [String]) = ([], [])
+            repeat {
+                let receivers = deliveries.receivers.current
+                for region in receivers.keys where started.insert(region).inserted {
+                    group.addTask { try await follow(region) }
+                }
+                // A node without any receiver is one whose clients fetch the queues themselves.
+                let missing =
+                    receivers.isEmpty ? [] : target.regions.filter { receivers[$0] == nil }.map(\.rawValue).sorted()
+                if !missing.isEmpty, missing != reported {
+                    target.logger.warning(
+                        "Writes for these regions wait, because no --region gives their address",
+                        metadata: ["holdfast.regions": "\(missing.joined(separator: ", "))"]
+                    )
+                }
+                reported = missing
+            } while await Self.pause()
+        }
+    }
+
+    /// Sends to the region's current receiver, and starts again when that changes.
+    private func follow(_ region: RegionID) async throws {
+        repeat {
+            guard let receiver = deliveries.receivers.current[region], target.regions.contains(region) else { continue }
+            try await withThrowingTaskGroup { group in
+                group.addTask { try await send(to: region, receiver) }
+                group.addTask { while deliveries.receivers.current[region] == receiver, await Self.pause() {} }
+                defer { group.cancelAll() }
+                try await group.next()
+            }
+        } while await Self.pause()
+    }
+
+    private func send(to region: RegionID, _ receiver: Receiver) async throws {
+        var sink = receiver.sink
+        sink.member = member
+        sink.epoch = { [target] in target.machine?.epoch ?? 0 }
+        do {
+            try await ReplayService(
+                target,
+                targets: [region: deliveries.watching(sink, target.store)],
+                graceMilliseconds: 5000
+            ).run()
+        } catch let error as HoldfastError where error.code == .unknownRegion {
+            // The region was removed, and can be added again.
+        }
+    }
+
+    /// Waits until the next look; false if the task is cancelled.
+    private static func pause() async -> Bool { (try? await Task.sleep(for: pollInterval)) != nil }
+}

@@ -1,0 +1,90 @@
+internal import Holdfast
+internal import RaftApply
+internal import TextFormats
+
+/// The HTTP API of a node, without the server that carries it.
+package struct NodeAPI: Sendable {
+    let backend: any Backend
+    let deliveries: Deliveries
+    let history = QueueHistory()
+    /// The present state of the server, for the status.
+    let server: @Sendable () -> ServerState
+
+    package init(_ backend: any Backend, _ deliveries: Deliveries, server: @escaping @Sendable () -> ServerState) {
+        (self.backend, self.deliveries, self.server) = (backend, deliveries, server)
+    }
+
+    /// Collects the figures for the status page until the task is cancelled.
+    package func run() async throws { try await history.follow(backend) }
+
+    /// Throws unless the client may send this request; it needs no body, so that a server can refuse before reading that.
+    package static func authorize(_ request: APIRequest) throws(BadRequest) {
+        try authorize(request, Route.matching(request))
+    }
+
+    private static func authorize(_ request: APIRequest, _ route: Route?) throws(BadRequest) {
+        // A stranger does not learn which routes exist.
+        let unknown: Role = ["GET", "HEAD"].contains(request.method) ? .read : .operate
+        guard let role = route == nil ? unknown : route?.role else { return }
+        try request.require(role, for: "\(request.method) \(request.path)")
+    }
+
+    package func answer(_ request: APIRequest) async -> APIResponse {
+        do {
+            let route = Route.matching(request)
+            try Self.authorize(request, route)
+            guard let route else {
+                let method = request.method == "HEAD" ? "GET" : request.method
+                throw BadRequest("There is no \(method) \(request.path). GET /openapi.json lists the routes.")
+            }
+            try route.checkParameters(of: request)
+            return try await route.handler(self, request)
+        } catch let error as BadRequest {
+            return error.response
+        } catch let error as JSONError {
+            return BadRequest(error.description).response
+        } catch let error as HoldfastError {
+            return .json(error.json, error.httpStatus)
+        } catch {
+            return BadRequest("\(error)", 500, "other").response
+        }
+    }
+
+    /// Performs a command under the request's epoch condition.
+    @discardableResult
+    func perform(_ command: FailoverCommand, _ request: APIRequest) async throws -> FailoverOutcome {
+        try await backend.requireTarget().perform(command, if: try request.query.context())
+    }
+
+    /// Checks the epoch condition of a request that changes neither the deployment nor a queue.
+    func checkEpoch(_ request: APIRequest) async throws {
+        let context = try request.query.context()
+        if context.ifEpoch != nil { try context.check(try await backend.requireTarget().newest()) }
+    }
+
+    /// The events, and the acting primary as far as this node knows it.
+    func response(_ events: [FailoverEvent]) -> APIResponse {
+        let machine = backend.target?.machine
+        let members: Members = ["epoch": machine?.epoch, "actingPrimary": machine?.actingPrimary, "events": events]
+        return .json(members.json)
+    }
+}
+
+/// What only the server knows.
+package struct ServerState: Sendable {
+    /// The URL of the API.
+    package var address: String
+    package var version: String
+    /// Whether a client needs a token or a certificate.
+    package var needsCredentials = false
+    /// What strangers can do with the API; nil if nothing.
+    package var exposure: String?
+    /// What is wrong with the certificates or tokens; nil if nothing.
+    package var credentialsProblem: String?
+    /// Why the configuration file is not in use; nil if it is.
+    package var configurationProblem: String?
+    /// The files of this node's certificates, and when each one expires, in seconds since 1970.
+    package var certificates: [String: Int64] = [:]
+
+    package init(address: String, version: String) { (self.address, self.version) = (address, version) }
+}

@@ -1,0 +1,55 @@
+internal import Holdfast
+internal import Platform
+internal import RaftApply
+internal import TextFormats
+
+/// The figures of each queue in the last hour, as this process has seen them; they are not stored.
+final class QueueHistory: Sendable {
+    /// The figures of all queues at one moment.
+    struct Sample: Sendable {
+        /// By a clock that does not jump.
+        var milliseconds: Int64
+        var queues:
+            [(region: String, entries: UInt64, oldestMilliseconds: Int64, accepted: UInt64, acknowledged: UInt64)]
+    }
+
+    private static let (everySeconds, samplesMax) = (10, 360)
+    private let samples = Lock<[Sample]>([])
+
+    /// Takes samples until the task is cancelled.
+    func follow(_ backend: any Backend) async throws {
+        while true {
+            // A replica that catches up would show the writes of hours as those of seconds.
+            if backend.replicated?.replica.catchingUpTo == nil, let queues = try? await backend.view(.local).queues {
+                let sample = sample(queues, at: backend.time)
+                samples.withLock { $0 = $0.suffix(Self.samplesMax - 1) + [sample] }
+            }
+            try await Task.sleep(for: .seconds(Self.everySeconds))
+        }
+    }
+
+    func sample(_ queues: [QueueStatistics], at now: Timestamp) -> Sample {
+        Sample(
+            milliseconds: System.elapsedMilliseconds,
+            queues: queues.map {
+                ($0.region.rawValue, $0.entries, $0.oldestMilliseconds(at: now), $0.accepted, $0.acknowledged)
+            }
+        )
+    }
+
+    /// One object for each queue and sample, the oldest first, and `newest` last.
+    func json(and newest: Sample) -> JSON {
+        let earlier = samples.withLock { $0 }.filter { $0.milliseconds < newest.milliseconds }
+        let rows = (earlier + [newest]).flatMap { sample in
+            sample.queues.map { queue in
+                let members: Members = [
+                    "region": queue.region, "agoMs": newest.milliseconds - sample.milliseconds,
+                    "entries": queue.entries, "oldestMs": queue.oldestMilliseconds, "accepted": queue.accepted,
+                    "acknowledged": queue.acknowledged,
+                ]
+                return members.json
+            }
+        }
+        return .array(rows)
+    }
+}

@@ -1,0 +1,42 @@
+internal import Foundation
+internal import Holdfast
+internal import RaftApply
+internal import TextFormats
+
+/// The page at `/`: three files that are part of the program, and that show the answer of `/overview`.
+enum StatusPage {
+    /// The browser runs no other script, and reaches no other server, whatever a name or a message contains.
+    private static let policy =
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; "
+        + "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+
+    /// The files have no data, so they need no token; the page asks for one itself.
+    static let routes = [
+        route("/", "html", PackageResources.page_html), route("/page.css", "css", PackageResources.page_css),
+        route("/page.js", "javascript", PackageResources.page_js),
+    ]
+
+    private static func route(_ path: String, _ type: String, _ bytes: [UInt8]) -> Route {
+        .get(path, nil, "Returns a file of the status page.", nil, returns: .other(type: "text/\(type)")) { _, _ in
+            var response = APIResponse(type: "text/\(type); charset=utf-8", bytes)
+            response.headers["Content-Security-Policy"] = policy
+            response.headers["X-Content-Type-Options"] = "nosniff"
+            response.headers["Cache-Control"] = "no-cache"
+            return response
+        }
+    }
+}
+
+extension NodeAPI {
+    /// The status, with its problems and the last hour of each queue.
+    func overview() async throws -> JSON {
+        let status = try await status()
+        let problems = try JSONDecoder().decode(ClusterStatus.self, from: Data(status.line.utf8)).problems(
+            server().address
+        )
+        let now = history.sample(try await backend.view(.local).queues, at: backend.time)
+        return .object([
+            ("status", status), ("problems", .array(problems.map(\.json))), ("history", history.json(and: now)),
+        ])
+    }
+}

@@ -1,0 +1,78 @@
+internal import Foundation
+internal import Holdfast
+internal import RaftApply
+internal import TextFormats
+
+/// The parameters of a request.
+struct Query: Sendable {
+    /// In order; a name can be repeated.
+    let items: [(name: String, value: String)]
+
+    init(_ text: Substring) {
+        items = text.split(separator: "&").map { item in
+            let pair = item.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
+            return (Self.decoded(pair[0]), pair.count > 1 ? Self.decoded(pair[1]) : "")
+        }
+    }
+
+    /// The text of a form, in which `+` is a space, without percent-encoding; an invalid encoding stays as it is.
+    private static func decoded(_ text: Substring) -> String {
+        let text = String(text).replacing("+", with: " ")
+        return text.utf8.contains(UInt8(ascii: "%")) ? text.removingPercentEncoding ?? text : text
+    }
+
+    subscript(_ name: String) -> String? { items.first { $0.name == name }?.value }
+
+    func number(_ name: String) throws -> UInt64? { try self[name].map { try Self.parse($0, of: name) } }
+
+    /// Whether a parameter is `true`; false if it is missing.
+    func flag(_ name: String) throws -> Bool {
+        switch self[name] {
+        case nil, "false": false
+        case "true": true
+        default: throw BadRequest("'\(name)' must be true or false.")
+        }
+    }
+
+    /// All numbers of a parameter that may be repeated.
+    func numbers(_ name: String) throws -> [UInt64] {
+        try items.filter { $0.name == name }.map { try Self.parse($0.value, of: name) }
+    }
+
+    private static func parse(_ text: String, of name: String) throws -> UInt64 {
+        guard let number = UInt64(text) else { throw BadRequest("'\(name)' is not a whole number.") }
+        return number
+    }
+
+    /// The form in which to return values.
+    func valueForm() throws -> ValueForm {
+        guard let name = self["values"] else { return .lengthAndHash }
+        guard let form = ValueForm(rawValue: name) else {
+            throw BadRequest("'values' must be one of \(ValueForm.allCases.map(\.rawValue).joined(separator: ", ")).")
+        }
+        return form
+    }
+
+    func region(_ parameter: String = "region") throws -> RegionID {
+        guard let name = self[parameter] else { throw BadRequest("Give '\(parameter)'.") }
+        return try BodyMembers.region(name.json)
+    }
+
+    func regions() throws -> [RegionID] {
+        let names = items.filter { $0.name == "region" }.map(\.value)
+        guard !names.isEmpty else { throw BadRequest("Give 'region', once for each region.") }
+        return try names.map { try BodyMembers.region($0.json) }
+    }
+
+    /// The condition that the parameter `epoch` sets.
+    func context() throws -> FailoverCommand.Context { FailoverCommand.Context(ifEpoch: try number("epoch")) }
+
+    func consistency() throws -> ReadConsistency {
+        guard let text = self["consistency"], text != "linearizable" else { return .linearizable }
+        if text == "local" { return .local }
+        guard let index = UInt64(text) else {
+            throw BadRequest("'consistency' must be 'linearizable', 'local', or an index.")
+        }
+        return .index(index)
+    }
+}

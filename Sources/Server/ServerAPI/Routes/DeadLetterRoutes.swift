@@ -1,0 +1,142 @@
+internal import Holdfast
+internal import RaftApply
+internal import TextFormats
+
+extension Route {
+    /// The routes that do the same as `holdfast dlq`.
+    static let deadLetters: [Route] = [
+        .get(
+            "/dlq",
+            .read,
+            "Lists dead letters in order, up to about a megabyte.",
+            [
+                .region, .from, .max,
+                Parameter("values", .choice(ValueForm.allCases.map(\.rawValue)), "The form of the values."),
+            ]
+                + selection + [.consistency],
+            returns: .lines(.entry + ["cause": .text, "attempts": .count, "parkedAtMs": .integer, "reason": .text])
+        ) { api, request in .lines(try await DeadLetterRequest(api, request).list()) },
+        .post(
+            "/dlq/retry",
+            .operate,
+            "Queues dead letters again, unless the queue has newer writes of their keys.",
+            [.region] + selection + [
+                Parameter("dropReplaced", .flag, "Discard the letters whose key has a newer write."),
+                Parameter("force", .flag, "Retry those letters too."), .epoch,
+            ],
+            returns: .json(["region": .region, "retried": .count, "dropped?": .count, "dead": .count])
+        ) { api, request in .json(try await DeadLetterRequest(api, request).retry()) },
+        .post(
+            "/dlq/drop",
+            .operate,
+            "Discards dead letters.",
+            [.region] + selection + [.epoch],
+            returns: .json(["region": .region, "dropped": .count, "dead": .count])
+        ) { api, request in .json(try await DeadLetterRequest(api, request).drop()) },
+    ]
+
+    private static let selection: [Parameter] = [
+        Parameter("position", .count, "Only the letter at this position.").repeatable, .key,
+        Parameter("all", .flag, "All letters."),
+    ]
+}
+
+/// A request about the dead letters of one region.
+private struct DeadLetterRequest {
+    private let api: NodeAPI
+    private let request: APIRequest
+    private let region: RegionID
+    private let selection: DeadLetterSelection
+    /// Whether the request names the letters, or says `all=true`.
+    private let isNamed: Bool
+
+    private var query: Query { request.query }
+
+    init(_ api: NodeAPI, _ request: APIRequest) throws {
+        let query = request.query
+        (self.api, self.request, region) = (api, request, try query.region())
+        let positions = try query.numbers("position")
+        let isAll = try query.flag("all")
+        guard (positions.isEmpty ? 0 : 1) + (query["key"] == nil ? 0 : 1) + (isAll ? 1 : 0) <= 1 else {
+            throw BadRequest("Give only one of 'position', 'key' and 'all=true'.")
+        }
+        selection = query["key"].map { .key(Array($0.utf8)) } ?? (positions.isEmpty ? .all : .positions(Set(positions)))
+        isNamed = isAll || selection != .all
+    }
+
+    func list() async throws -> [JSON] {
+        let (most, form, start) = (try query.number("max") ?? 256, try query.valueForm(), try query.number("from") ?? 0)
+        var (lines, bytes): ([JSON], Int) = ([], 0)
+        try await api.backend.store(try query.consistency()).eachDeadLetter(region, from: start) { letter in
+            guard UInt64(lines.count) < most, bytes < APIResponse.listBytes else { return false }
+            guard selection.matches(letter.position, letter.write) else { return true }
+            bytes += form.carriesBytes ? letter.write.rawBytes : letter.write.key.count
+            lines.append(letter.json(form))
+            return true
+        }
+        if lines.isEmpty, start == 0, most > 0 { try checkFound([]) }
+        return lines
+    }
+
+    func retry() async throws -> JSON {
+        let (drops, isForced) = (try query.flag("dropReplaced"), try query.flag("force"))
+        guard !drops || !isForced else { throw BadRequest("Give only one of 'dropReplaced' and 'force'.") }
+        let (store, target, context) = (try await checkedStore(), try api.backend.requireTarget(), try query.context())
+        let outcome = try await GuardedRetry(region, selection, isForced ? .retry : drops ? .drop : .refuse).run(store)
+        {
+            (command) async throws(HoldfastError) in try await target.perform(command, if: context)
+        }
+        switch outcome {
+        case .done(let retried, let dropped):
+            return try await answer(["retried": retried, "dropped": drops ? dropped.count : nil], store)
+        case .refused(let refusal): throw BadRequest(refusal.message(region), 409, refusal.code)
+        }
+    }
+
+    func drop() async throws -> JSON {
+        let store = try await checkedStore()
+        let dropped = try await api.perform(.dropDead(region, selection, below: .max), request).settled.count
+        return try await answer(["dropped": dropped], store)
+    }
+
+    private func answer(_ counts: Members, _ store: ReplayStore) async throws -> JSON {
+        .object([("region", region.json)] + counts.all + [("dead", try await store.statistics(of: region).dead.json)])
+    }
+
+    /// The store; throws if the request selects nothing, or a position without a dead letter.
+    private func checkedStore() async throws -> ReplayStore {
+        // A stale client should learn that first. The commands check the epoch again, in their transactions.
+        try await api.checkEpoch(request)
+        guard isNamed else {
+            throw BadRequest("Select dead letters with 'position' (can be repeated), 'key' or 'all=true'.")
+        }
+        let store = try await api.backend.store()
+        try checkFound(try await store.deadPositions(region, selection))
+        return store
+    }
+
+    private func checkFound(_ found: Set<UInt64>) throws {
+        guard case .positions(let positions) = selection, let missing = positions.subtracting(found).min() else {
+            return
+        }
+        throw BadRequest(
+            "Region '\(region)' has no dead letter at position \(missing). Nothing was changed.",
+            404,
+            "notFound"
+        )
+    }
+}
+
+extension DeadLetter {
+    /// The letter, with the same names as in the output of `holdfast dlq`.
+    fileprivate func json(_ form: ValueForm) -> JSON {
+        .object(
+            [
+                ("region", .string(region.rawValue)), ("position", .unsigned(position)),
+                ("cause", .string(cause.rawValue)), ("attempts", .unsigned(UInt64(attempts))),
+                ("parkedAtMs", .integer(parkedAt.milliseconds)), ("enqueuedAtMs", .integer(enqueuedAt.milliseconds)),
+                ("reason", .string(reason)),
+            ] + write.members(form)
+        )
+    }
+}

@@ -1,0 +1,93 @@
+internal import Holdfast
+internal import RaftApply
+internal import TextFormats
+
+extension Route {
+    /// The routes for the regions, the configuration and the history.
+    static let deployment: [Route] = [
+        .get(
+            "/state",
+            .read,
+            "Shows the regions and their queues as of one commit.",
+            [.consistency],
+            returns: .json(
+                .lead + ["member": .text, "index": .count, "regions": .list(.queue), "configuration": .configuration]
+            )
+        ) { api, request in
+            let (machine, view) = try await api.backend.deployment(try request.query.consistency())
+            return .json(try machine.json(view, member: api.backend.name))
+        },
+        .get("/configuration", .read, "Shows the configuration.", [.consistency], returns: .json(.configuration)) {
+            api,
+            request in
+            .json(try await api.backend.deployment(try request.query.consistency()).machine.configuration.json)
+        },
+        .post(
+            "/configure",
+            .operate,
+            "Creates the deployment, or changes the named settings.",
+            [.epoch],
+            body: .json([
+                "local?": .region, "regions?": .list(.region), "add?": .list(.region), "remove?": .list(.region),
+                "tiers?": .list(.list(.region)), "suspectAfterMs?": .integer, "historyCapacity?": .integer,
+                "detectorPauseAfterMs?": .integer, "automaticFailover?": .flag, "leaseMs?": .integer,
+                "entriesMax?": .count,
+                "bytesMax?": .count, "force?": .flag,
+            ]),
+            returns: .json(.events)
+        ) { api, request in
+            let (epoch, body) = (try request.query.number("epoch"), try JSON(parsing: request.body))
+            if try await api.backend.create({ try DeploymentChange(body, changing: nil) }) { return api.response([]) }
+            let change = try DeploymentChange(
+                body,
+                changing: try await api.backend.view(.linearizable).machine?.configuration
+            )
+            return api.response(try await change.perform(on: try api.backend.requireTarget(), ifEpoch: epoch))
+        },
+        .get(
+            "/history",
+            .read,
+            "Lists the recorded events, oldest first, with the caller and the reason of each failover.",
+            [.consistency],
+            returns: .lines(.event + ["by?": .text, "reason?": .text])
+        ) { api, request in
+            let store = try await api.backend.store(try request.query.consistency())
+            return .lines(
+                try await store.read { (view) throws(HoldfastError) in try view.historyEntries().map(\.json) }
+            )
+        },
+        .post("/heartbeat", .write, "Reports that a region is alive.", [.region, .epoch], returns: .json(.events)) {
+            api,
+            request in
+            api.response(try await api.perform(.heartbeat(try request.query.region()), request).events)
+        },
+        .post(
+            "/readmit",
+            .operate,
+            "Lets a demoted region become the primary again.",
+            [
+                .region, Parameter("maximumPending", .count, "The most writes that may still be queued for it."),
+                Parameter("force", .flag, "Readmit it although it lacks writes."), .epoch,
+            ],
+            returns: .json(.events)
+        ) { api, request in
+            let query = request.query
+            let command = FailoverCommand.readmit(
+                try query.region(),
+                maximumPending: try query.number("maximumPending") ?? 0,
+                force: try query.flag("force"),
+                ifEpoch: try query.number("epoch")
+            )
+            return api.response(try await api.backend.requireTarget().perform(command, adding: []).events)
+        },
+        .post(
+            "/clear-resync",
+            .operate,
+            "Records that a region has received its missing writes by other means.",
+            [.region, .epoch],
+            returns: .json(.events)
+        ) { api, request in
+            api.response(try await api.perform(.clearResync(try request.query.region()), request).events)
+        },
+    ]
+}

@@ -1,0 +1,71 @@
+internal import Holdfast
+internal import TextFormats
+
+/// The OpenAPI 3.1 document of all routes.
+enum OpenAPI {
+    private static let errors = [
+        400: "The request is invalid.", 401: "The token is missing or unknown.", 403: "The token has too low a role.",
+        404: "The region or the dead letter does not exist.", 408: "The request has stalled.",
+        409: "The present state does not allow the request.", 413: "The request or its result is too large.",
+        500: "The store is damaged, or its disk has failed.", 503: "Nothing was changed. Repeat the request later.",
+        504: "The outcome is unknown.", 507: "A limit is reached, or the disk is full.",
+    ]
+
+    static func document(version: String) -> JSON {
+        let paths = Dictionary(grouping: Route.all, by: \.path).sorted { $0.key < $1.key }.map { path, routes in
+            (path, JSON.object(routes.map { ($0.method.lowercased(), operation($0).json) }))
+        }
+        let token: Members = ["token": ["type": "http", "scheme": "bearer"] as Members]
+        let responses = errors.sorted { $0.key < $1.key }.map { ("\($0.key)", response($0.value, .json(.error))) }
+        let document: Members = [
+            "openapi": "3.1.0", "info": ["title": "holdfast-node", "version": version] as Members,
+            "paths": Members(paths),
+            "components": ["securitySchemes": token, "responses": Members(responses)] as Members,
+        ]
+        return document.json
+    }
+
+    private static func operation(_ route: Route) -> Members {
+        var parameters = (route.parameters ?? []).map { parameter -> Members in
+            [
+                "name": parameter.name, "in": "query", "description": parameter.help, "required": parameter.isRequired,
+                "schema": (parameter.isRepeatable ? .list(parameter.schema) : parameter.schema).json,
+            ]
+        }
+        if route.path.hasSuffix("{name}") {
+            parameters.append(["name": "name", "in": "path", "required": true, "schema": Schema.text.json])
+        }
+        let body = content(route.body).map { ["required": true, "content": $0] as Members }
+        // A node without a file of tokens needs none.
+        let security = route.role.map { [["token": [$0.rawValue]], [:]] as [Members] }
+        return [
+            "summary": route.summary, "parameters": parameters, "requestBody": body, "responses": responses(route),
+            "security": security,
+        ]
+    }
+
+    private static func responses(_ route: Route) -> Members {
+        var all = errors.keys.reduce(into: [:]) {
+            $0[$1] = JSON.object([("$ref", "#/components/responses/\($1)".json)])
+        }
+        all[content(route.response) == nil ? 204 : 200] = response("The request has succeeded.", route.response)
+        if Route.probes.contains(where: { $0.path == route.path }) {
+            all[503] = response("The check has failed.", route.response)
+        }
+        return Members(all.sorted { $0.key < $1.key }.map { ("\($0.key)", $0.value) })
+    }
+
+    private static func response(_ description: String, _ body: Route.Content) -> JSON {
+        (["description": description, "content": content(body)] as Members).json
+    }
+
+    private static func content(_ body: Route.Content) -> Members? {
+        switch body {
+        case .empty: nil
+        case .json(let schema): ["application/json": ["schema": schema.json] as Members]
+        // Version 3.1 cannot describe a sequence of objects. Version 3.2 calls this member `itemSchema`.
+        case .lines(let schema): ["application/json": ["x-itemSchema": schema.json] as Members]
+        case .other(let type): Members([(type, .object([]))])
+        }
+    }
+}

@@ -1,0 +1,258 @@
+internal import Holdfast
+internal import RaftApply
+internal import TextFormats
+
+extension Route {
+    /// The routes for the entries and the settings of queues.
+    static let queues: [Route] = [
+        .post(
+            "/append",
+            .write,
+            "Queues writes for all named regions, or for none. The body is one write, an array, or lines.",
+            [.region.repeatable, .epoch],
+            body: .json(.write),
+            returns: .json(
+                .list([
+                    "region": .region, "accepted": .count, "first": .count, "duplicates": .list(.count),
+                    "dropped": .count,
+                ])
+            )
+        ) { api, request in
+            let (known, new) = try writes(in: request.body)
+            let (regions, epoch) = (try request.query.regions(), try request.query.number("epoch"))
+            return .json(try await api.backend.requireTarget().append(known, new: new, to: regions, epoch, 0).json)
+        },
+        .get(
+            "/batches",
+            .read,
+            "Lists queued entries in order, up to about a megabyte.",
+            [.region, .max, .consistency, .from, .key],
+            returns: .lines(.entry)
+        ) { api, request in .lines(try await api.entries(request.query)) },
+        .post(
+            "/acknowledge",
+            .write,
+            "Removes the entries that the region has received.",
+            [
+                .region, Parameter("through", .count, "The last position that the region has received.").required,
+                .epoch,
+            ],
+            returns: .json(["region": .region, "acknowledged": .count, "remaining": .count])
+        ) { api, request in
+            let query = request.query
+            guard let through = try query.number("through") else {
+                throw BadRequest("Give 'through', the last position to acknowledge.")
+            }
+            let command = FailoverCommand.acknowledge(
+                try query.region(),
+                through: through,
+                batch: nil,
+                ifEpoch: try query.number("epoch")
+            )
+            return .json(try await api.backend.requireTarget().perform(command, adding: []).acknowledged.json)
+        },
+        .post(
+            "/drain",
+            .write,
+            "Removes entries and returns them. They are lost if the response does not arrive.",
+            [.region, Parameter("max", .count, "The most entries; a response has at most 768 KiB."), .epoch],
+            returns: .json(["region": .region, "entries": .list(.entry), "remaining": .count])
+        ) { api, request in
+            let (region, most) = (try request.query.region(), UInt32(clamping: try request.query.number("max") ?? .max))
+            guard case .drained(let receipt) = try await api.perform(.drain(region, max: most), request) else {
+                throw FailoverOutcome.wrong
+            }
+            return .json(receipt.json(region))
+        },
+        .post(
+            "/pause",
+            .operate,
+            "Pauses the replay to a region; appends continue.",
+            [
+                .region, Parameter("reason", .text, "Shown with the region's status."), .epoch,
+                Parameter("forMs", .count, "The length of the pause."),
+                Parameter("untilMs", .count, "The end of the pause, in milliseconds since 1970."),
+            ],
+            returns: .json(.events)
+        ) { api, request in
+            let query = request.query
+            let until = try endOfPause(query, now: try api.backend.requireTarget().now)
+            return api.response(
+                try await api.perform(.pause(try query.region(), reason: query["reason"] ?? "", until: until), request)
+                    .events
+            )
+        },
+        .post("/resume", .operate, "Ends a pause.", [.region, .epoch], returns: .json(.events)) { api, request in
+            api.response(try await api.perform(.resume(try request.query.region(), until: nil), request).events)
+        },
+        .get(
+            "/replay",
+            .read,
+            "Shows how a queue is replayed.",
+            [.region, .consistency],
+            returns: .json(.replaySettings)
+        ) { api, request in
+            let region = try request.query.region()
+            return .json(
+                try await api.backend.store(try request.query.consistency()).replaySettings(for: region).members(region)
+                    .json
+            )
+        },
+        .post(
+            "/replay",
+            .operate,
+            "Changes the named replay settings; null removes a limit.",
+            [.region, .epoch],
+            body: .json(.replaySettings),
+            returns: .json(.replaySettings)
+        ) { api, request in
+            let region = try request.query.region()
+            let settings = try await api.backend.store().replaySettings(for: region).changed(
+                by: try JSON(parsing: request.body)
+            )
+            try await api.perform(.setReplaySettings(region, settings), request)
+            return .json(settings.members(region).json)
+        },
+        .get(
+            "/limits",
+            .read,
+            "Shows the limits of a queue, or of all queues together.",
+            [ofLimits, .consistency],
+            returns: .json(limits)
+        ) {
+            api,
+            request in
+            let store = try await api.backend.store(try request.query.consistency())
+            guard request.query["region"] != nil else { return .json(try await store.totalLimits().json) }
+            return .json(try await store.statistics(of: try request.query.region()).limits.members.json)
+        },
+        .post(
+            "/limits",
+            .operate,
+            "Changes the named limits; null removes one. With dropOldest, the next append drops the excess.",
+            [ofLimits, .epoch],
+            body: .json(limits),
+            returns: .json(limits)
+        ) { api, request in
+            let (store, body) = (try await api.backend.store(), try JSON(parsing: request.body))
+            guard request.query["region"] != nil else {
+                let total = try await store.totalLimits().changed(by: body)
+                try await api.perform(.setTotalLimits(total), request)
+                return .json(total.json)
+            }
+            let region = try request.query.region()
+            let limits = try await store.statistics(of: region).limits.changed(by: body)
+            try await api.perform(.setLimits(region, limits), request)
+            return .json(limits.members.json)
+        },
+    ]
+
+    private static let ofLimits = Parameter(
+        "region",
+        .region,
+        "The region; without it, only entries and bytes of all queues."
+    )
+    private static let limits: Schema = [
+        "entries?": .count, "bytes?": .count, "ageMs?": .count, "overflow?": .choice(["reject", "dropOldest"]),
+        "sharePercent?": .count,
+    ]
+
+    private static func endOfPause(_ query: Query, now: Timestamp) throws -> Timestamp? {
+        let (length, until) = (try query.number("forMs"), try query.number("untilMs"))
+        guard length == nil || until == nil else { throw BadRequest("Give only one of 'forMs' and 'untilMs'.") }
+        let end =
+            length.map { now.advanced(by: Int64(clamping: $0)) }
+            ?? until.map { Timestamp(milliseconds: Int64(clamping: $0)) }
+        guard let end, end <= now else { return end }
+        throw BadRequest(
+            "The pause would end at \(end.milliseconds), but the store's time is \(now.milliseconds) already."
+        )
+    }
+
+    /// The writes of a body, with identities or without: lines, an array, or any other form that 'holdfast append' takes.
+    private static func writes(in body: [UInt8]) throws -> (known: [OutstandingWrite], new: [NewWrite]) {
+        var splitter = ObjectSplitter(lengthMax: APIRequest.bodyBytesMax)
+        var decoder = InputWrites()
+        var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
+        var rest = body[...]
+        while true {
+            // Parse the body in pieces, so that it is not in memory twice.
+            let piece = Array(rest.prefix(256 << 10))
+            rest = rest.dropFirst(piece.count)
+            do throws(ForeignInput) {
+                try splitter.take(piece)
+            } catch {
+                throw BadRequest("The body is \(error.what), not JSON. \(error.advice)")
+            }
+            while let object = splitter.next() {
+                do throws(MalformedLine) {
+                    switch try decoder.decode(object) {
+                    case .known(let write): known.append(write)
+                    case .new(let write): new.append(write)
+                    }
+                } catch {
+                    throw BadRequest("\(object.place(line: error.line).name): \(error.reason).")
+                }
+            }
+            if piece.isEmpty { return (known, new) }
+        }
+    }
+}
+
+extension NodeAPI {
+    fileprivate func entries(_ query: Query) async throws -> [JSON] {
+        let (region, most) = (try query.region(), max(1, Int(clamping: try query.number("max") ?? 256)))
+        let (from, key) = (try query.number("from"), query["key"].map { Array($0.utf8) })
+        let store = try await backend.store(try query.consistency())
+        guard from != nil || key != nil else {
+            // Like a replay, this records a damaged block at the head as lost, so that a client can get past it.
+            let head = try await backend.requireTarget().readHead(
+                region,
+                entriesMax: most,
+                bytesMax: APIResponse.listBytes
+            )
+            return head.entries.map { $0.json(region, .base64) }
+        }
+        var (lines, bytes): ([JSON], Int) = ([], 0)
+        try await store.eachEntry(of: region, from: from ?? 0, key: key) { entry in
+            lines.append(entry.json(region, .base64))
+            bytes += entry.write.rawBytes
+            return lines.count < most && bytes < APIResponse.listBytes
+        }
+        return lines
+    }
+}
+
+extension StoreReading {
+    /// Calls `body` with the queued entries in order until it returns false; reads in short transactions.
+    fileprivate func eachEntry(of region: RegionID, from start: UInt64, key: [UInt8]?, _ body: (QueueEntry) -> Bool)
+        async throws(HoldfastError)
+    {
+        var next: UInt64? = start
+        while let position = next {
+            let step = try await read {
+                [codec] (view) throws(HoldfastError) -> (entries: [QueueEntry], next: UInt64?) in
+                guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
+                let first = max(position, row.headPosition)
+                var (entries, bytes, next): ([QueueEntry], Int, UInt64?) = ([], 0, nil)
+                try view.forEachBlock(of: row.number, from: try view.blockStart(of: row.number, at: first)) {
+                    (block) throws(HoldfastError) in
+                    guard bytes < view.lookBytes else {
+                        next = try block.position()
+                        return false
+                    }
+                    let all: [QueueEntry]
+                    do throws(FormatError) { all = try block.verified().entries(codec) } catch {
+                        throw HoldfastError(error, in: "A block of region '\(region)'")
+                    }
+                    bytes += all.reduce(0) { $0 + $1.write.rawBytes + 64 }
+                    entries += all.filter { $0.position >= first && (key == nil || $0.write.key == key) }
+                    return true
+                }
+                return (entries, next)
+            }
+            guard step.entries.allSatisfy(body) else { return }
+            next = step.next
+        }
+    }
+}

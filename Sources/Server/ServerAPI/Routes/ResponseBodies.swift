@@ -1,0 +1,53 @@
+internal import Holdfast
+internal import RaftApply
+internal import TextFormats
+
+// The answers of the HTTP API, with the same names as in the output of the tool `holdfast`.
+
+extension AcknowledgeReceipt {
+    var json: JSON {
+        .object([
+            ("region", .string(region.rawValue)), ("acknowledged", .unsigned(acknowledged)),
+            ("remaining", .unsigned(remaining)),
+        ])
+    }
+}
+
+extension DrainReceipt {
+    func json(_ region: RegionID) -> JSON {
+        .object([
+            ("region", .string(region.rawValue)), ("entries", .array(entries.map { $0.json(region, .base64) })),
+            ("remaining", .unsigned(remaining)),
+        ])
+    }
+}
+
+extension FailoverMachine {
+    /// The deployment and its queues, as of one index.
+    func json(_ view: ReplicaView, member: String) throws -> JSON {
+        .object([
+            ("member", .string(member)), ("index", .unsigned(view.index)), ("epoch", .unsigned(epoch)),
+            ("actingPrimary", .string(actingPrimary.rawValue)),
+            ("regions", .array(try view.queues.map { JSON.object($0.members(try status(of: $0.region))) })),
+            ("configuration", configuration.json),
+        ])
+    }
+}
+
+extension QueueStatistics {
+    func members(_ status: RegionStatus) -> [(String, JSON)] {
+        [
+            ("region", .string(region.rawValue)), ("role", .string(status.role.rawValue)),
+            ("state", .string(status.state.rawValue)), ("head", .unsigned(headPosition)),
+            ("next", .unsigned(nextPosition)),
+            ("entries", .unsigned(entries)), ("accepted", .unsigned(accepted)),
+            ("acknowledged", .unsigned(acknowledged)),
+            ("drained", .unsigned(drained)), ("dropped", .unsigned(dropped)), ("dead", .unsigned(dead)),
+            ("lost", .unsigned(lost)), ("isPaused", .bool(isPaused)),
+        ]
+    }
+}
+
+extension TotalLimits {
+    var json: JSON { (["entries": entriesMax, "bytes": bytesMax] as Members).json }
+}

@@ -1,0 +1,93 @@
+internal import Holdfast
+internal import RaftApply
+internal import TextFormats
+
+extension Route {
+    /// The health checks, which respond with 503 if they fail.
+    static let probes: [Route] = [
+        .get(
+            "/live",
+            nil,
+            "Checks whether the process works; otherwise restart it.",
+            nil,
+            returns: .json(["live": .flag, "member": .text, "message?": .text])
+        ) {
+            api,
+            _ in api.live()
+        },
+        .get(
+            "/ready",
+            nil,
+            "Checks whether the node can serve requests.",
+            nil,
+            returns: .json([
+                "ready": .flag, "member": .text, "appliedIndex": .count, "lastIndex?": .count, "reason?": .text,
+                "message?": .text,
+            ])
+        ) { api, _ in await api.ready() },
+        .get("/health", nil, "Checks whether the node works without help.", nil, returns: .other(type: "text/plain")) {
+            api,
+            _ in api.health()
+        },
+    ]
+
+    /// The routes for operators and monitoring.
+    static let status: [Route] =
+        probes + [
+            .get("/status", .read, "Shows all replicas and regions.", [], returns: .json(statusSchema)) { api, _ in
+                .json(try await api.status())
+            },
+            .get(
+                "/overview",
+                .read,
+                "Shows the status with its problems, and the last hour of each queue.",
+                [],
+                returns: .json([
+                    "status": statusSchema, "problems": .list(["problem": .text, "next": .text, "isCommand": .flag]),
+                    "history": .list(["region": .region, "agoMs": .integer, "entries": .count, "oldestMs": .integer]),
+                ])
+            ) { api, _ in .json(try await api.overview()) },
+            .get("/deliveries", .read, "Shows the results of this node's sends.", [], returns: .json(.list(delivery))) {
+                api,
+                _ in
+                .json(api.deliveries.json(api.backend.isSending ? try await api.backend.view(.local).queues : []))
+            },
+            .get("/metrics", .read, "Returns the metrics for Prometheus.", nil, returns: .other(type: "text/plain")) {
+                api,
+                _ in
+                .text(try await api.metrics())
+            },
+            .get(
+                "/openapi.json",
+                .read,
+                "Returns this description.",
+                nil,
+                returns: .json(["openapi": .text, "paths": [:]])
+            ) { api, _ in
+                .json(OpenAPI.document(version: api.server().version))
+            },
+        ]
+
+    private static let delivery: Schema = [
+        "region": .region, "failed": [:],
+        "failure?": ["reason": .text, "message": .text, "first": .count, "last": .count],
+    ]
+    private static let regionStatus: Schema =
+        .queue + [
+            "oldestMs": .integer, "needsResync": .flag, "pauseReason": .text, "replay": .replaySettings,
+            "hasAddress?": .flag,
+            "delivery?": delivery, "limitUse?": .number,
+        ]
+    private static let statusSchema: Schema = [
+        "member": .text, "mode": .choice(["local", "replicated"]), "version": .text, "appliedIndex": .count,
+        "lastIndex?": .count,
+        "log?": ["endpoints": .list(.text), "prefix": .text, "writeFailure?": .text], "leader?": .text,
+        "epoch?": .count,
+        "actingPrimary?": .region, "configuration?": .configuration,
+        "replicas": .list([
+            "member": .text, "address?": .text, "syncedIndex": .count, "lag": .count, "silentMs": .integer,
+        ]),
+        "regions": .list(regionStatus), "needsCredentials": .flag, "exposure?": .text, "credentialsProblem?": .text,
+        "configurationProblem?": .text, "certificates": .list(["path": .text, "validMs": .integer]),
+    ]
+}

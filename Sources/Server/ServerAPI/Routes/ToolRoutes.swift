@@ -1,0 +1,67 @@
+internal import Holdfast
+private import Platform
+internal import RaftApply
+internal import TextFormats
+
+extension Route {
+    /// The routes for Holdfast's own clients: `HTTPLink`, and the tool with a URL.
+    static let tool: [Route] = [
+        .post("/link", .write, "Executes a message of an HTTPLink.", [], body: message, returns: message) {
+            api,
+            request in
+            let answer = await api.backend.target?.answer(linked: request.body)
+            return APIResponse(type: "text/plain", answer ?? ControlMessage(.awaitsConfigure).linked)
+        },
+        .post(
+            "/control",
+            .read,
+            "Executes a message of the control protocol; each kind needs its own role.",
+            [],
+            body: message,
+            returns: message
+        ) { api, request in APIResponse(type: "text/plain", try await api.control(request).linked) },
+        .post(
+            "/read",
+            .read,
+            "Returns rows of the store as of one commit, in their stored form.",
+            [],
+            body: .json(["ranges": .list(range), "space?": .flag]),
+            returns: .json([
+                "tables": [:], "parts": .list(["range": range, "rows": .list(.list(.text)), "last": .flag]),
+                "lastTransaction?": .count, "freeBytes?": .count, "fileBytes": .count, "openedBy?": .text,
+            ])
+        ) { api, request in
+            let wanted = try RowExcerpt.Request(Members(json: try JSON(parsing: request.body)) ?? [:])
+            let store = try await api.backend.store()
+            var excerpt = try await store.read { (view) throws(HoldfastError) in try view.excerpt(wanted) }
+            excerpt.fileBytes = try File.openAnnounced(store.path + "/" + DataFile.name).size()
+            return .json(.object(excerpt.members.all + [("openedBy", try DirectoryLock.user(of: store.path).json)]))
+        },
+    ]
+
+    private static let message = Content.other(type: "text/plain")
+    private static let range: Schema = ["table": .text, "start?": .text, "bytes": .count, "values?": .flag]
+}
+
+extension NodeAPI {
+    fileprivate func control(_ request: APIRequest) async throws -> ControlMessage {
+        // Check the role first, so that a client cannot make the node decode a message that it may not send.
+        let kind = String(decoding: request.body.prefix(64).prefix { $0 > UInt8(ascii: " ") }, as: UTF8.self)
+        guard let role = ControlOperation.all[kind]?.role else {
+            throw BadRequest(
+                "The request '\(kind)' is unknown, or works only on the control socket.",
+                400,
+                "unknownCommand"
+            )
+        }
+        try request.require(role, for: "The request '\(kind)'")
+        do throws(HoldfastError) {
+            let target = try backend.requireTarget()
+            return try await ControlSession(by: request.caller) { target }.answer(
+                try ControlMessage(decoding: request.body[...])
+            ) { _ in }
+        } catch {
+            return ControlMessage(error)
+        }
+    }
+}

@@ -1,0 +1,196 @@
+internal import TextFormats
+
+/// The answer to `GET /status`, from which the command `status` makes its tables.
+package struct ClusterStatus: Decodable {
+    struct Configuration: Decodable {
+        var automaticFailover: Bool
+    }
+
+    /// The log in etcd.
+    struct Log: Decodable {
+        var endpoints: [String]
+        var prefix: String
+        /// Why etcd takes no writes, although it answers; nil while it takes them.
+        var writeFailure: String?
+    }
+
+    struct Replica: Decodable {
+        var member: String
+        var address: String?
+        var lag: UInt64
+        var silentMs: Int64
+        var missingSnapshot: UInt64?
+    }
+
+    struct Settings: Decodable {
+        var batchEntries: UInt64
+        var rate: UInt64?
+        var timeoutMs: Int64
+        var attemptsMax: UInt64?
+        var exhausted: String
+    }
+
+    struct Region: Decodable {
+        var region: String
+        var role: String
+        var state: String
+        var entries: UInt64
+        var oldestMs: Int64
+        var dead: UInt64
+        var isPaused: Bool
+        var pauseReason: String
+        var needsResync: Bool
+        var replay: Settings
+        /// Whether the leading replica sends to this region; nil if that replica could not be asked.
+        var hasAddress: Bool?
+        var delivery: Delivery?
+        /// Nil unless the deployment has a write-ahead log.
+        var database: Database?
+        /// The used share of the nearest limit; nil without limits.
+        var limitUse: Double?
+    }
+
+    /// A region's database, as the write-ahead log knows it.
+    struct Database: Decodable {
+        /// Whether a reset of the log waits for it.
+        var isAwaited: Bool
+        /// What is wrong, as the rest of a sentence that begins with "Its database"; nil if nothing is.
+        var finding: String?
+    }
+
+    struct Delivery: Decodable {
+        /// The last failure, while its first write is still queued.
+        var failure: Failure?
+    }
+
+    struct Failure: Decodable {
+        var reason: String
+        var message: String
+        var first: UInt64
+        var last: UInt64
+        var origin: String?
+        var incarnation: UInt64?
+        var sequence: UInt64?
+        var attempt: UInt64
+    }
+
+    struct Certificate: Decodable {
+        var path: String
+        /// The time until it expires; negative after that.
+        var validMs: Int64
+    }
+
+    var member: String
+    var appliedIndex: UInt64
+    var lastIndex: UInt64?
+    /// Nil if an older replica has answered.
+    var log: Log?
+    var leader: String?
+    var epoch: UInt64?
+    var actingPrimary: String?
+    var configuration: Configuration?
+    var replicas: [Replica]
+    var regions: [Region]
+    /// What strangers can do with the HTTP API of the replica that answers; nil if nothing.
+    var exposure: String?
+    /// What is wrong with the certificates or tokens of that replica; nil if nothing.
+    var credentialsProblem: String?
+    /// Why that node does not use its configuration file; nil if it does.
+    var configurationProblem: String?
+    // Earlier releases do not send the rest.
+    var mode: String?
+    var needsCredentials: Bool?
+    var certificates: [Certificate]?
+
+    var isLocal: Bool { mode == "local" }
+}
+
+extension ClusterStatus {
+    /// The output for a terminal: the tables, then the problems.
+    package func table(_ problems: [Problem]) -> [String] {
+        let sender = isLocal ? "It has a local store" : leader.map { "\($0) leads" } ?? "No replica is known to lead"
+        var lines = ["\(member) answers. \(sender)."]
+        if let epoch, let actingPrimary {
+            let automatic = configuration?.automaticFailover == true ? "on" : "off"
+            lines[0] += " Acting primary: \(actingPrimary), epoch \(epoch). Automatic failover: \(automatic)."
+        }
+        lines = lines.map { printable($0) }
+        if !replicas.isEmpty {
+            let rows = replicas.map { replica in
+                [
+                    replica.member, replica.member == leader ? "leads" : "follows", "\(replica.lag)",
+                    duration(replica.silentMs / 1000 * 1000), replica.address ?? "-",
+                ]
+            }
+            lines += [""] + Self.rows([["replica", "role", "lag", "silent", "HTTP API"]] + rows, numbers: [2, 3])
+        }
+        if !regions.isEmpty {
+            let titles = ["region", "role", "state", "queue", "oldest", "dead", "deliveries", "settings"]
+            let rows = regions.map { region in
+                [
+                    region.region, region.role, region.state, "\(region.entries)",
+                    region.entries > 0 ? duration(region.oldestMs) : "-", "\(region.dead)", region.deliveryText,
+                    region.replay.text,
+                ]
+            }
+            lines += [""] + Self.rows([titles] + rows, numbers: [3, 4, 5])
+        }
+        for problem in problems {
+            lines += ["", printable(problem.text), "  next: \(printable(problem.next))"]
+        }
+        return lines + (problems.isEmpty ? ["", "No problems."] : [])
+    }
+
+    private static func rows(_ rows: [[String]], numbers: Set<Int>) -> [String] {
+        let rows = rows.map { row in row.map { printable($0) } }
+        let widths = rows[0].indices.map { column in rows.map { $0[column].count }.max() ?? 0 }
+        return rows.map { row in
+            let cells = row.indices.map { column in
+                let padding = String(repeating: " ", count: widths[column] - row[column].count)
+                return numbers.contains(column) ? padding + row[column] : row[column] + padding
+            }
+            var line = cells.joined(separator: "  ")
+            while line.last == " " { line.removeLast() }
+            return line
+        }
+    }
+}
+
+extension ClusterStatus.Region {
+    fileprivate var deliveryText: String {
+        if isPaused { return "paused" }
+        guard let hasAddress else { return "unknown" }
+        guard hasAddress else { return entries > 0 ? "no address" : "-" }
+        return delivery?.failure.map { "\($0.reason), \(positionsText($0))" } ?? "good"
+    }
+}
+
+extension ClusterStatus.Settings {
+    fileprivate var text: String {
+        let refusal =
+            switch (attemptsMax, exhausted) {
+            case (nil, _): "refused: no limit on attempts"
+            case (let most?, "halt"): "refused \(most) times: pauses"
+            case (let most?, _): "refused \(most) times: dead letter"
+            }
+        return "\(refusal); \(batchEntries) a batch, \(duration(timeoutMs))"
+            + (rate.map { ", \($0) a second" } ?? "")
+    }
+}
+
+/// The positions of a failed send, as text.
+func positionsText(_ failure: ClusterStatus.Failure) -> String {
+    failure.first == failure.last ? "position \(failure.first)" : "positions \(failure.first)-\(failure.last)"
+}
+
+/// A duration in its largest unit.
+func duration(_ milliseconds: Int64) -> String {
+    let seconds = max(0, milliseconds) / 1000
+    return switch seconds {
+    case 0 where milliseconds > 0: "\(milliseconds) ms"
+    case ..<60: "\(seconds) s"
+    case ..<3600: "\(seconds / 60) min"
+    case ..<172_800: "\(seconds / 3600) h"
+    default: "\(seconds / 86_400) d"
+    }
+}

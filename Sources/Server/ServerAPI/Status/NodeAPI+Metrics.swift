@@ -1,0 +1,170 @@
+internal import Holdfast
+internal import Platform
+internal import RaftApply
+internal import TextFormats
+
+/// The metrics of a node, in the text format of Prometheus.
+extension NodeAPI {
+    private static let growth = Lock(QueueGrowth())
+
+    func metrics() async throws -> String {
+        var exposition = Exposition()
+        let view = try await backend.view(.local)
+        await backend.replicated?.add(to: &exposition)
+        let stored = try await backend.target?.store.read { (view) throws(HoldfastError) in try QueueMetrics(view) }
+        stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time)
+        addDeployment(view, to: &exposition)
+        addProblems(view, to: &exposition)
+        deliveries.add(to: &exposition, backend.isSending ? view.queues : [])
+        exposition.add(
+            "holdfast_failovers_total",
+            .counter,
+            help: "Failovers through this replica, by reason.",
+            FailoverReason.allCases.map { ([("reason", $0.rawValue)], .whole(failovers($0))) }
+        )
+        exposition.add(
+            "holdfast_certificate_expiry_timestamp_seconds",
+            .gauge,
+            help: "When a certificate of this node expires, in seconds since 1970.",
+            server().certificates.sorted { $0.key < $1.key }.map {
+                ([("path", $0.key)], .whole(UInt64(clamping: $0.value)))
+            }
+        )
+        return exposition.text
+    }
+
+    /// Only one replica counts each failover, so the sum over all replicas is the total.
+    private func failovers(_ reason: FailoverReason) -> UInt64 {
+        if reason == .automatic, let replicated = backend.replicated { return replicated.replica.automaticFailovers }
+        return backend.target?.board.failovers(reason) ?? 0
+    }
+
+    private func addDeployment(_ view: ReplicaView, to exposition: inout Exposition) {
+        exposition.add(
+            "holdfast_epoch",
+            "The epoch, which grows by one with every change of the acting primary.",
+            view.machine?.epoch ?? 0
+        )
+        exposition.add(
+            "holdfast_automatic_failover",
+            "1 if automatic failover is on.",
+            view.machine?.configuration.automaticFailover == true ? 1 : 0
+        )
+        exposition.add(
+            "holdfast_acting_primary",
+            .gauge,
+            help: "1 for the acting primary, 0 for every other region.",
+            (view.machine?.statuses ?? []).map {
+                ([("region", $0.region.rawValue)], .whole($0.role.isActingPrimary ? 1 : 0))
+            }
+        )
+        let now = backend.time
+        exposition.add(
+            MetricName.queueGrowth.rawValue,
+            .gauge,
+            help: "How many entries the queue has more than a minute ago.",
+            view.queues.map { queue in
+                ([("region", queue.region.rawValue)], .whole(Self.growth.withLock { $0.note(queue, now: now) }))
+            }
+        )
+    }
+
+    private func addProblems(_ view: ReplicaView, to exposition: inout Exposition) {
+        let sends = deliveries.all(view.queues)
+        var samples: [([(String, String)], Exposition.Value)] = []
+        for queue in view.queues {
+            guard let status = try? view.machine?.status(of: queue.region) else { continue }
+            var health = Health.Region(status, queue, now: backend.time)
+            if backend.isSending {
+                let delivery = sends.first { $0.region == queue.region }
+                (health.lacksAddress, health.isFailing) = (
+                    delivery == nil, health.isFailing || delivery?.failure != nil
+                )
+            }
+            let problems = health.problems
+            samples += RegionProblem.allCases.map {
+                ([("region", queue.region.rawValue), ("problem", $0.rawValue)], .whole(problems.contains($0) ? 1 : 0))
+            }
+        }
+        exposition.add("holdfast_region_problem", .gauge, help: "1 while the region has this problem.", samples)
+    }
+}
+
+extension Exposition {
+    /// Adds a gauge without labels.
+    fileprivate mutating func add(_ name: String, _ help: String, _ value: UInt64) {
+        add(name, .gauge, help: help, [([], .whole(value))])
+    }
+}
+
+extension ReplicaBackend {
+    /// How long etcd may take to answer; otherwise, the metrics of the cluster are left out.
+    private static let logMilliseconds: Int64 = 1000
+
+    fileprivate func add(to exposition: inout Exposition) async {
+        exposition.add("holdfast_replica_applied_index", "The index of the last applied log entry.", appliedIndex)
+        exposition.add(
+            "holdfast_replica_stopped",
+            "1 if the replica has stopped; its log has the reason.",
+            failure == nil ? 0 : 1
+        )
+        exposition.add("holdfast_replica_leading", "1 while the replica leads.", replica.isLeading ? 1 : 0)
+        exposition.add(
+            "holdfast_replica_trim_failing",
+            "1 while the leading replica cannot trim the log, so that it grows.",
+            replica.trimFailure == nil ? 0 : 1
+        )
+        let look = await look(within: Self.logMilliseconds)
+        let takesWrites = look == nil ? false : await writeFailure() == nil
+        exposition.add("holdfast_log_reachable", "1 while etcd takes the writes of this replica.", takesWrites ? 1 : 0)
+        look?.add(to: &exposition)
+    }
+}
+
+extension ClusterLook {
+    fileprivate func add(to exposition: inout Exposition) {
+        exposition.add(
+            "holdfast_leader",
+            .gauge,
+            help: "1 for the leading replica, 0 for the others.",
+            members.map { ([("member", $0.report.member)], .whole($0.report.member == leader ? 1 : 0)) }
+        )
+        exposition.add(
+            "holdfast_replica_lag",
+            .gauge,
+            help: "Log entries on disk behind the furthest replica.",
+            members.map { ([("member", $0.report.member)], .whole($0.lag)) }
+        )
+        exposition.add(
+            "holdfast_replica_silent_seconds",
+            .gauge,
+            help: "The age of the replica's report, compared with the newest one.",
+            members.map { ([("member", $0.report.member)], .real(Double($0.silentMilliseconds) / 1000)) }
+        )
+    }
+}
+
+extension Deliveries {
+    /// `queues`: The queues that this process sends.
+    fileprivate func add(to exposition: inout Exposition, _ queues: [QueueStatistics]) {
+        let all = all(queues)
+        exposition.add(
+            MetricName.failedSends.rawValue,
+            .counter,
+            help: "Failed sends of this process, by reason.",
+            all.flatMap { region, _, failed in
+                Reason.allCases.map { reason in
+                    ([("region", region.rawValue), ("reason", reason.rawValue)], .whole(failed[reason, default: 0]))
+                }
+            }
+        )
+        exposition.add(
+            "holdfast_replay_refused_position",
+            .gauge,
+            help: "The position of the write that the region refuses; 0 if there is none.",
+            all.map { region, failure, _ in
+                ([("region", region.rawValue)], .whole(failure?.refusedPosition ?? 0))
+            }
+        )
+    }
+}

@@ -1,0 +1,80 @@
+internal import Holdfast
+private import Platform
+internal import RaftApply
+internal import TextFormats
+
+/// The status of all replicas and all regions, as far as this node can find it out.
+extension NodeAPI {
+    /// How long etcd may take to answer, and then the leading replica.
+    private static let (logMilliseconds, leaderMilliseconds): (Int64, Int64) = (2000, 2000)
+
+    func status() async throws -> JSON {
+        let (replicated, server) = (backend.replicated, server())
+        let look = await replicated?.look(within: Self.logMilliseconds)
+        let view = try await backend.view(.local)
+        let regions = try await regions(view, await sends(look, view.queues))
+        let failure = look == nil ? nil : await replicated?.writeFailure()
+        let log = replicated.map(\.cluster.place).map {
+            ["endpoints": $0.endpoints, "prefix": $0.prefix, "writeFailure": failure.json] as Members
+        }
+        let (lastIndex, leader): (UInt64?, String?) =
+            replicated == nil ? (0, backend.name) : (look?.lastIndex, look?.leader)
+        let certificates = server.certificates.sorted { $0.key < $1.key }.map { path, end -> Members in
+            ["path": path, "validMs": end * 1000 - System.wallMilliseconds]
+        }
+        let machine = view.machine
+        let members: Members = [
+            "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,
+            "leader": leader.json,
+            "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary).json,
+            "configuration": (machine?.configuration.json).json, "replicas": look?.members.map(\.json) ?? [],
+            "regions": regions,
+            "mode": replicated == nil ? "local" : "replicated", "version": server.version,
+            "needsCredentials": server.needsCredentials, "exposure": server.exposure,
+            "credentialsProblem": server.credentialsProblem,
+            "configurationProblem": server.configurationProblem, "certificates": certificates,
+        ]
+        return members.json
+    }
+
+    private func regions(_ view: ReplicaView, _ sends: [String: JSON]?) async throws -> [JSON] {
+        guard let machine = view.machine, let store = backend.target?.store else { return [] }
+        let wal = try await store.read { (view) throws(HoldfastError) in try view.wal() }
+        let (awaited, now) = (wal?.awaited(among: view.queues.map(\.region)) ?? [], backend.time)
+        var regions: [JSON] = []
+        for queue in view.queues {
+            let database = wal.map { wal -> Members in
+                let isAwaited = awaited.contains(queue.region)
+                return [
+                    "isAwaited": isAwaited,
+                    "finding": isAwaited || queue.needsResync ? wal.diagnosis(of: queue.region) : nil,
+                ]
+            }
+            let delivery = sends?[queue.region.rawValue]
+            let more: Members = [
+                "oldestMs": queue.oldestMilliseconds(at: now), "needsResync": queue.needsResync,
+                "pauseReason": queue.pauseReason,
+                "replay": try await store.replaySettings(for: queue.region).members(queue.region),
+                "hasAddress": sends.map { _ in delivery != nil }.json, "delivery": delivery.json, "database": database,
+                "limitUse": queue.limitUse(at: now).flatMap { $0.isFinite ? $0 : 1 },
+            ]
+            regions.append(.object(queue.members(try machine.status(of: queue.region)) + more.all))
+        }
+        return regions
+    }
+
+    /// The results of the sending node's deliveries, by region; nil if that node cannot be asked.
+    private func sends(_ look: ClusterLook?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
+        var answer: JSON?
+        if backend.isSending {
+            answer = deliveries.json(queues)
+        } else if let address = look?.members.first(where: { $0.report.member == look?.leader })?.address {
+            answer = await backend.replicated?.cluster.get(address + "/deliveries", within: Self.leaderMilliseconds)
+        }
+        guard let regions = answer?.elements else { return nil }
+        return Dictionary(
+            regions.compactMap { region in region.members?["region"]?.stringValue.map { ($0, region) } },
+            uniquingKeysWith: { first, _ in first }
+        )
+    }
+}

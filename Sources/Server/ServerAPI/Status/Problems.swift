@@ -1,0 +1,289 @@
+internal import Holdfast
+package import TextFormats
+
+/// A problem, and the next command.
+package struct Problem {
+    var text: String
+    var next: String
+    /// Whether `next` is a command that runs as it is, and not an instruction.
+    var isCommand: Bool
+
+    init(text: String, next: String) { (self.text, self.next, isCommand) = (text, next, true) }
+
+    init(text: String, advice: String) { (self.text, next, isCommand) = (text, advice, false) }
+
+    package var json: JSON { (["problem": text, "next": next, "isCommand": isCommand] as Members).json }
+}
+
+extension ClusterStatus {
+    /// A replica counts as away if it has sent no report for this time.
+    private static let silentMilliseconds: Int64 = 10_000
+    /// A certificate is a problem from two weeks before it expires.
+    private static let renewalMilliseconds: Int64 = 14 * 86_400_000
+
+    /// The problems, those of the cluster first; `address` is the HTTP API that was asked.
+    package func problems(_ address: String) -> [Problem] {
+        (clusterProblems(address) + nodeProblems + regions.flatMap { problems(of: $0, address) }).map { problem in
+            var problem = problem
+            // The commands do not contain the operator's token or certificate.
+            if needsCredentials == true, !problem.next.hasPrefix("etcdctl") { problem.isCommand = false }
+            return problem
+        }
+    }
+
+    private func clusterProblems(_ address: String) -> [Problem] {
+        guard lastIndex != nil else {
+            return [
+                Problem(
+                    text:
+                        "etcd does not answer \(member). Changes are refused, no queue is sent, and this status is the last that "
+                        + "\(member) knew. It continues by itself when etcd is back.",
+                    next: "\(etcdctl) endpoint status -w table"
+                )
+            ]
+        }
+        var problems = log?.writeFailure.map { [writes($0)] } ?? []
+        if leader == nil {
+            problems.append(
+                Problem(
+                    text: "No replica leads, so no queue is sent. If a replica works, it takes the lead within 10 s.",
+                    next: "holdfast-node status --node \(quoted(address))"
+                )
+            )
+        }
+        problems += replicas.compactMap { problem($0, address) }
+        if epoch == nil {
+            problems.append(
+                Problem(
+                    text: "There is no deployment yet.",
+                    next: #"curl -d '{"local":"us","regions":["us","eu"]}' \#(quoted(address + "/configure"))"#
+                )
+            )
+        }
+        return problems
+    }
+
+    private var nodeProblems: [Problem] {
+        var problems: [Problem] = []
+        if let exposure {
+            problems.append(
+                Problem(
+                    text: "Other machines reach the HTTP API of \(member). \(exposure)",
+                    advice: "restart \(nodes) with --http-certificate, --http-key and --http-tokens: see the guide "
+                        + "'Run on etcd'"
+                )
+            )
+        }
+        let reload = "the file on \(member); it is read again without a restart"
+        for problem in [credentialsProblem, configurationProblem].compactMap(\.self) {
+            problems.append(
+                Problem(text: "\(isLocal ? "Node" : "Replica") \(member): \(problem)", advice: "correct \(reload)")
+            )
+        }
+        for certificate in certificates ?? [] where certificate.validMs < Self.renewalMilliseconds {
+            let when = certificate.validMs > 0 ? "expires in \(duration(certificate.validMs))" : "has expired"
+            problems.append(
+                Problem(text: "The certificate '\(certificate.path)' of \(member) \(when).", advice: "renew \(reload)")
+            )
+        }
+        return problems
+    }
+
+    private var nodes: String { isLocal ? "the node" : "all replicas" }
+
+    /// The beginning of a command for etcd.
+    private var etcdctl: String { "etcdctl --endpoints=\(log?.endpoints.joined(separator: ",") ?? "...")" }
+    private var prefix: String { log?.prefix ?? "holdfast/" }
+
+    private func writes(_ failure: String) -> Problem {
+        let text =
+            "etcd takes no writes: each change is refused, no queue gets shorter, and no region fails over. \(failure)"
+        guard failure.contains("NOSPACE") else {
+            return Problem(text: text, next: "\(etcdctl) endpoint status -w table")
+        }
+        let revision = #"get \#(prefix)head -w json | grep -o '"revision":[0-9]*' | grep -o '[0-9]*'"#
+        return Problem(
+            text: text,
+            next: "\(etcdctl) compact $(\(etcdctl) \(revision)); \(etcdctl) defrag; \(etcdctl) alarm disarm"
+        )
+    }
+
+    private func problem(_ replica: Replica, _ address: String) -> Problem? {
+        if replica.silentMs > Self.silentMilliseconds {
+            return Problem(
+                text:
+                    "Replica \(replica.member) has not reported for \(duration(replica.silentMs)). The log grows "
+                    + "until it is back or removed.",
+                advice: "start it; if it is gone for good: \(etcdctl) del \(prefix)member/\(replica.member)"
+            )
+        }
+        guard replica.missingSnapshot != nil else { return nil }
+        return Problem(
+            text: "Replica \(replica.member) waits for a snapshot. The leader will publish one; to do it now:",
+            next: "curl -d '' \(quoted(address + "/snapshot"))"
+        )
+    }
+
+    // MARK: Regions
+
+    private func problems(of region: Region, _ address: String) -> [Problem] {
+        let found = region.health?.problems ?? []
+        func ifFound(_ problem: RegionProblem, _ text: (Region, String) -> Problem?) -> Problem? {
+            found.contains(problem) ? text(region, address) : nil
+        }
+        let delivery = ifFound(.paused, paused) ?? ifFound(.noAddress, unaddressed) ?? ifFound(.sendsFail, failing)
+        // A failed delivery explains the silence of a secondary, and a database has its own diagnosis.
+        let silence = region.region == actingPrimary || !found.contains(.sendsFail) ? ifFound(.silent, silent) : nil
+        let resync = database(region, address) ?? ifFound(.needsResync, resync)
+        return [
+            silence, ifFound(.awaitsReadmission, readmission), delivery, ifFound(.nearLimit, limit),
+            ifFound(.deadLetters, dead), resync,
+        ]
+        .compactMap(\.self)
+    }
+
+    private func silent(_ region: Region, _ address: String) -> Problem {
+        let query = "?region=\(region.region)"
+        if region.region == actingPrimary {
+            let silence = "The acting primary \(region.region) is \(region.state): no heartbeats arrive"
+            guard configuration?.automaticFailover != true else {
+                return Problem(
+                    text: "\(silence), and no other region can take the lead.",
+                    advice: "repair a region, and report it alive: POST /heartbeat?region=NAME"
+                )
+            }
+            return Problem(
+                text: "\(silence), and automatic failover is off. If it is gone, let another region lead:",
+                next: "curl -d '' \(quoted(address + "/fail" + query + "&epoch=\(epoch ?? 0)"))"
+            )
+        }
+        return Problem(
+            text:
+                "\(region.region) is \(region.state): neither heartbeats nor responses arrive, so it cannot take the lead.",
+            advice: "check the region; when it is back: POST /heartbeat\(query)"
+        )
+    }
+
+    private func readmission(_ region: Region, _ address: String) -> Problem? {
+        let query = "?region=\(region.region)"
+        // A region that needs a resynchronisation cannot be readmitted before that.
+        guard !region.needsResync else { return nil }
+        // Under load the queue is never empty, so allow for the writes that are on their way.
+        let most = FailoverMachine.advisedMaximumPending(region.entries)
+        let pending = region.entries > 0 ? "&maximumPending=\(most)" : ""
+        let received =
+            region.entries > 0
+            ? "\(region.entries) writes are still on their way to it, the oldest for \(duration(region.oldestMs))"
+            : "it has received everything"
+        return Problem(
+            text:
+                "\(region.region) answers again after a failover, and \(received). It cannot take the lead until you readmit it:",
+            next: "curl -d '' \(quoted(address + "/readmit" + query + pending))"
+        )
+    }
+
+    private func paused(_ region: Region, _ address: String) -> Problem {
+        let reason = region.pauseReason.isEmpty ? "no reason was given" : region.pauseReason
+        return Problem(
+            text: "The replay to \(region.region) is paused, and \(region.entries) writes wait: \(reason)",
+            next: "curl -d '' \(quoted(address + "/resume?region=\(region.region)"))"
+        )
+    }
+
+    private func unaddressed(_ region: Region, _ address: String) -> Problem {
+        Problem(
+            text:
+                "\(region.entries) writes for \(region.region) wait, because the \(isLocal ? "node" : "leader") has no address for this region.",
+            advice: "start \(nodes) with --region \(region.region)=URL"
+        )
+    }
+
+    private func limit(_ region: Region, _ address: String) -> Problem {
+        let percent = Int(min(region.limitUse ?? 0, 10) * 100)
+        return Problem(
+            text:
+                "The queue of \(region.region) is at \(percent) % of its limit. Beyond that, writes are refused or dropped.",
+            next: "curl \(quoted(address + "/limits?region=\(region.region)"))"
+        )
+    }
+
+    private func failing(_ region: Region, _ address: String) -> Problem? {
+        let query = "?region=\(region.region)"
+        guard let failure = region.delivery?.failure else { return nil }
+        guard failure.reason == "refused" else {
+            return Problem(
+                text:
+                    "\(region.region) does not accept writes, and \(region.entries) wait: \(failure.message). They are sent again "
+                    + "until it does.",
+                advice: "check the receiver of \(region.region)"
+            )
+        }
+        let write = [failure.origin, failure.incarnation.map(String.init), failure.sequence.map(String.init)]
+        let identity = failure.first == failure.last ? " (\(write.compactMap(\.self).joined(separator: "/")))" : ""
+        guard region.database == nil else {
+            return Problem(
+                text:
+                    "\(region.region) cannot apply \(positionsText(failure)), and \(region.entries) writes wait: "
+                    + "\(failure.message). They are sent again until it can.",
+                advice: "check the program and the database of \(region.region)"
+            )
+        }
+        let settings = #"'{"attemptsMax":5,"exhausted":"park"}'"#
+        return Problem(
+            text:
+                "\(region.region) refuses \(positionsText(failure))\(identity), and \(region.entries) writes wait: "
+                + "\(failure.message). Repair the receiver, or set the write aside as a dead letter:",
+            next: "curl -d \(settings) \(quoted(address + "/replay" + query))"
+        )
+    }
+
+    private func dead(_ region: Region, _ address: String) -> Problem {
+        Problem(
+            text: region.dead == 1
+                ? "\(region.region) has 1 dead letter. It is not sent until you retry it."
+                : "\(region.region) has \(region.dead) dead letters. They are not sent until you retry them.",
+            next: "curl \(quoted(address + "/dlq?region=\(region.region)"))"
+        )
+    }
+
+    private func database(_ region: Region, _ address: String) -> Problem? {
+        if let database = region.database, let finding = database.finding {
+            let effect =
+                database.isAwaited
+                ? "The write-ahead log is being reset, and nobody can write until \(region.region) has responded."
+                : "\(region.region) needs a resync, and cannot become the primary."
+            return Problem(
+                text: "\(effect) Its database \(finding).",
+                next: "holdfast replication status \(quoted(address))"
+            )
+        }
+        return nil
+    }
+
+    private func resync(_ region: Region, _ address: String) -> Problem {
+        Problem(
+            text:
+                "Writes for \(region.region) are missing, so replay alone cannot bring it up to date. Copy the data "
+                + "by other means, then:",
+            next: "curl -d '' \(quoted(address + "/clear-resync?region=\(region.region)"))"
+        )
+    }
+}
+
+extension ClusterStatus.Region {
+    /// The facts for the health rules; nil if a newer node has sent an unknown role or state.
+    fileprivate var health: Health.Region? {
+        guard let name = RegionID(utf8: region.utf8), let role = RegionRole(rawValue: role),
+            let state = RegionState(rawValue: state)
+        else { return nil }
+        var health = Health.Region(name, role, state, entries: entries)
+        (health.deadLetters, health.needsResync, health.isPaused, health.limitUse) = (
+            dead, needsResync, isPaused, limitUse
+        )
+        (health.isFailing, health.lacksAddress) = (delivery?.failure != nil, hasAddress == false)
+        return health
+    }
+}
+
+/// Quotes `text` as one word for a shell.
+private func quoted(_ text: String) -> String { "'" + text.replacing("'", with: #"'\''"#) + "'" }

@@ -1,0 +1,63 @@
+internal import Holdfast
+package import TextFormats
+
+/// The tokens that clients of the HTTP API send, each with its role.
+package struct Tokens: Sendable {
+    private typealias Entry = (role: Role, token: [UInt8], name: String?)
+
+    private static let bytesMin = 16
+
+    private let all: [Entry]
+
+    /// Parses lines of a role, a token, and optionally `name=NAME` and a comment.
+    ///
+    /// A token of `old` that an invalid line contains stays valid: a typing error must not lock its clients out.
+    ///
+    /// - Returns: The tokens, nil if there are none, and the first fault, which never quotes a token.
+    package static func parse(_ file: TextFile, replacing old: Tokens? = nil) -> (tokens: Tokens?, fault: String?) {
+        var all: [Entry] = []
+        var faults: [String] = []
+        for (number, line) in file.lines {
+            let parts = line.split(whereSeparator: \.isWhitespace)
+            // A token may begin with the comment sign.
+            let words = parts.prefix(2) + parts.dropFirst(2).prefix { !$0.hasPrefix("#") }
+            let name = words.count == 3 ? words[2].wholeMatch(of: /name=(.{1,64})/).map { String($0.output.1) } : nil
+            guard words.count == 2 || name != nil, let role = Role(rawValue: String(words[0])) else {
+                faults.append(
+                    "line \(number) is not 'read TOKEN', 'write TOKEN' or 'operate TOKEN', which 'name=NAME' can follow"
+                )
+                let mentioned = words.prefix { !$0.hasPrefix("#") }.map { Array($0.utf8) }
+                all += old?.all.filter { mentioned.contains($0.token) } ?? []
+                continue
+            }
+            let token = Array(words[1].utf8)
+            guard token.count >= bytesMin, token.allSatisfy({ (0x21...0x7E).contains($0) }) else {
+                faults.append(
+                    "the token in line \(number) is not \(bytesMin) or more ASCII characters; 'openssl rand -hex 32' "
+                        + "makes one"
+                )
+                continue
+            }
+            all.append((role, token, name))
+        }
+        guard !all.isEmpty else { return (nil, faults.first ?? "it has no token; add 'operate TOKEN'") }
+        return (Tokens(all: all), faults.first)
+    }
+
+    /// The token that this process sends to other replicas: the first one.
+    package var own: String { all.first.map { String(decoding: $0.token, as: UTF8.self) } ?? "" }
+
+    /// What the sender of an `Authorization` header may do; a token that is listed twice has its higher role.
+    ///
+    /// The time does not depend on how many characters are right.
+    package func access(_ authorization: String?) -> APIRequest.Access {
+        let words = (authorization ?? "").split(separator: " ")
+        guard words.count == 2, words[0].lowercased() == "bearer" else { return .missingToken }
+        var found: Entry?
+        for entry in all where entry.token.count == words[1].utf8.count {
+            let difference = zip(entry.token, words[1].utf8).reduce(into: 0 as UInt8) { $0 |= $1.0 ^ $1.1 }
+            if difference == 0, found.map({ $0.role < entry.role }) ?? true { found = entry }
+        }
+        return found.map { .token($0.role, name: $0.name) } ?? .unknownToken
+    }
+}

@@ -1,0 +1,82 @@
+private import Bytes
+
+/// Who has changed the acting primary, and why.
+package struct LeadCause: Sendable, Hashable {
+    /// The longest caller, and the longest reason, in bytes.
+    package static let bytesMax = 255
+
+    /// The source of the request, such as "POST /fail from 10.0.0.7".
+    package let caller: String
+    /// The reason that the caller gave; empty if it gave none.
+    package let reason: String
+
+    /// Creates a cause, and truncates text that exceeds ``bytesMax``.
+    package init(by caller: String, reason: String = "") {
+        (self.caller, self.reason) = (Self.truncated(caller), Self.truncated(reason))
+    }
+
+    private static func truncated(_ text: String) -> String {
+        var bytes = 0
+        return String(
+            text.prefix { character in
+                bytes += character.utf8.count
+                return bytes <= bytesMax
+            }
+        )
+    }
+
+    /// Encodes the caller and the reason, each as a length byte and UTF-8.
+    package func encoded() -> [UInt8] { [caller, reason].flatMap { [UInt8($0.utf8.count)] + $0.utf8 } }
+
+    package init(_ reader: inout ByteReader) throws(FormatError) {
+        caller = try Self.text(&reader)
+        reason = try Self.text(&reader)
+    }
+
+    private static func text(_ reader: inout ByteReader) throws(FormatError) -> String {
+        let length = Int(try reader.byte("text length"))
+        guard let text = String(validating: try reader.array(length, "text"), as: UTF8.self) else {
+            throw FormatError("the cause of a change of the primary is not UTF-8")
+        }
+        return text
+    }
+}
+
+/// The causes of the last changes of the acting primary: the row `causes` of the superblock.
+///
+/// They are not fields of the events, because earlier releases would report such events as damaged. Those releases
+/// ignore this row.
+package struct LeadCauses: Sendable, Hashable {
+    package static let key = Key.text("causes")
+    /// A failover has two events, so this covers all failovers that ``KeptChanges`` has.
+    private static let countMax = KeptChanges.eachMax / 2
+
+    /// The causes by the epoch that each change has begun.
+    package private(set) var byEpoch: [UInt64: LeadCause] = [:]
+
+    package init() {}
+
+    /// Adds a cause, and deletes the oldest one beyond the limit.
+    package mutating func add(_ cause: LeadCause, epoch: UInt64) {
+        byEpoch[epoch] = cause
+        if byEpoch.count > Self.countMax, let oldest = byEpoch.keys.min() { byEpoch[oldest] = nil }
+    }
+
+    /// The row's fields: each epoch and its cause, in ascending order.
+    package func encoded() -> [UInt8] {
+        var bytes: [UInt8] = []
+        for (epoch, cause) in byEpoch.sorted(by: { $0.key < $1.key }) {
+            bytes.append(bigEndian: epoch)
+            bytes += cause.encoded()
+        }
+        return bytes
+    }
+
+    package init(decoding fields: Span<UInt8>) throws(FormatError) {
+        var reader = ByteReader(fields)
+        while reader.remaining > 0 {
+            let epoch = try reader.number(UInt64.self, "epoch")
+            add(try LeadCause(&reader), epoch: epoch)
+        }
+    }
+}

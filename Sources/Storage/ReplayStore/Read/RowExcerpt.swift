@@ -1,0 +1,102 @@
+private import Bytes
+package import ReplayFormat
+
+/// Some rows of a store as of one commit, from which a program on another machine builds a ``StoreView``.
+///
+/// The rows are in their stored form, so the reader verifies their checksums as it does for a file.
+package struct RowExcerpt: Sendable {
+    /// Consecutive rows of a table, beginning with the last one at or before `start`.
+    package struct Range: Sendable, Hashable {
+        package var table: Table
+        package var start: [UInt8]
+        /// The range ends with the row that exceeds this size.
+        package var bytes: Int
+        /// Whether the values are included, or only the keys.
+        package var hasValues: Bool
+
+        package init(_ table: Table, start: [UInt8] = [], bytes: Int, hasValues: Bool = true) {
+            (self.table, self.start, self.bytes, self.hasValues) = (table, start, bytes, hasValues)
+        }
+    }
+
+    /// What a reader asks for.
+    package struct Request: Sendable, Hashable {
+        package var ranges: [Range]
+        /// Whether to count the free pages, which reads the whole free list.
+        package var includesSpace: Bool
+
+        package init(_ ranges: [Range], includesSpace: Bool = false) {
+            (self.ranges, self.includesSpace) = (ranges, includesSpace)
+        }
+    }
+
+    /// The rows of one range.
+    package struct Part: Sendable {
+        package var range: Range
+        package var rows: [(key: [UInt8], value: [UInt8])]
+        /// Whether the table has no rows after these.
+        package var isLast: Bool
+
+        package init(_ range: Range, rows: [(key: [UInt8], value: [UInt8])], isLast: Bool) {
+            (self.range, self.rows, self.isLast) = (range, rows, isLast)
+        }
+
+        /// Whether the part shows if the table has `key`.
+        func covers(_ key: [UInt8]) -> Bool {
+            let isAfterStart = !key.precedes(range.start) || rows.first.map { !key.precedes($0.key) } == true
+            return isAfterStart && (isLast || rows.last.map { !$0.key.precedes(key) } == true)
+        }
+    }
+
+    /// The most bytes of all parts, apart from the last row.
+    package static let bytesMax = 32 << 20
+    package static let rangesMax = 1024
+
+    /// The number of rows of each table that exists.
+    package var counts: [Table: Int] = [:]
+    package var parts: [Part] = []
+    package var space: StoreView.Space?
+    /// The size of the data file.
+    package var fileBytes: Int64 = 0
+
+    package init() {}
+
+    static var tooLarge: HoldfastError {
+        .tooLarge(
+            "A read over the network can use at most \(bytesMax >> 20) MiB of the store, and this one needs more. Run "
+                + "the command on the node's machine, with the path of its directory.",
+            index: nil,
+            limit: "excerptBytes"
+        )
+    }
+}
+
+extension StoreView {
+    /// Copies the requested rows.
+    ///
+    /// - Throws: `tooLarge` if they exceed ``RowExcerpt/bytesMax``.
+    package func excerpt(_ request: RowExcerpt.Request) throws(HoldfastError) -> RowExcerpt {
+        guard request.ranges.count <= RowExcerpt.rangesMax else { throw RowExcerpt.tooLarge }
+        var excerpt = RowExcerpt()
+        for table in tables { excerpt.counts[table] = try count(table) }
+        if request.includesSpace { excerpt.space = try space() }
+        var total = 0
+        for range in request.ranges {
+            var (part, bytes) = (RowExcerpt.Part(range, rows: [], isLast: true), 0)
+            let start = range.start.isEmpty ? [] : try key(upTo: range.start, in: range.table) ?? []
+            try scan(range.table, from: start, readsValues: range.hasValues) { (key, value) throws(HoldfastError) in
+                part.isLast = bytes <= range.bytes
+                guard part.isLast else { return false }
+                guard total <= RowExcerpt.bytesMax else { throw RowExcerpt.tooLarge }
+                part.rows.append((key, range.hasValues ? value.array : []))
+                let size = key.count + (range.hasValues ? value.count : 0) + 16
+                total += size
+                // The row before the start does not count, so that each part gets beyond its start.
+                if !key.precedes(range.start) { bytes += size }
+                return true
+            }
+            excerpt.parts.append(part)
+        }
+        return excerpt
+    }
+}

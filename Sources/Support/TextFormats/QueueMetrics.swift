@@ -1,0 +1,68 @@
+package import RegionFailover
+internal import ReplayFormat
+package import ReplayStore
+
+/// The metrics of the regions and their queues, which the tool and the node both report.
+package struct QueueMetrics: Sendable {
+    /// Counts by reason from the table `lost`, which a region's row does not have.
+    private struct LedgerCounts {
+        /// Dead letters that were discarded.
+        var discarded: UInt64 = 0
+        /// Entries whose block was found damaged.
+        var damaged: UInt64 = 0
+    }
+
+    private typealias Samples = [([(String, String)], Exposition.Value)]
+
+    package let queues: [QueueStatistics]
+    private let limits: TotalLimits
+    /// By the queue's number.
+    private let counts: [UInt32: LedgerCounts]
+
+    package init(_ view: borrowing StoreView) throws(HoldfastError) {
+        var counts: [UInt32: LedgerCounts] = [:]
+        try view.scan(.lost) { (key, value) throws(HoldfastError) in
+            let (place, row) = try format("A row of the table 'lost'") { () throws(FormatError) in
+                try LostRow.read(key, value)
+            }
+            switch row.reason {
+            case .discarded: counts[place.queue, default: .init()].discarded &+= row.entries
+            case .damaged: counts[place.queue, default: .init()].damaged &+= row.entries
+            case .dropped, .expired, .removed, .missing: break
+            }
+            return true
+        }
+        self.counts = counts
+        queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
+        limits = try view.totalLimits()
+    }
+
+    /// Adds every metric of the library that the stored state shows.
+    package func add(to exposition: inout Exposition, _ statuses: [RegionStatus], now: Timestamp) {
+        for name in MetricName.allCases {
+            guard let (kind, help) = name.known else { continue }
+            let samples: Samples =
+                switch name {
+                // The only metric that does not belong to a queue.
+                case .totalLimitRatio: [([], .real(limits.use(of: queues) ?? 0))]
+                case .lostWrites: queues.flatMap(lost)
+                case .regionState, .awaitsReadmission: statuses.flatMap { $0.samples(name) }
+                default:
+                    queues.compactMap { queue in
+                        name.value(queue, discarded: counts[queue.queue]?.discarded ?? 0, now: now).map {
+                            ([("region", queue.region.rawValue)], $0)
+                        }
+                    }
+                }
+            exposition.add(name.rawValue, kind, help: help, samples)
+        }
+    }
+
+    /// The lost entries of a queue for each reason; their sum is the counter `lost` of the region's row.
+    private func lost(_ queue: QueueStatistics) -> Samples {
+        let damaged = min(queue.lost, counts[queue.queue]?.damaged ?? 0)
+        return [(LostRow.Reason.damaged, damaged), (.missing, queue.lost - damaged)].map { reason, count in
+            ([("region", queue.region.rawValue), ("reason", reason.name)], .whole(count))
+        }
+    }
+}

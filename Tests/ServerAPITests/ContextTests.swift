@@ -1,0 +1,81 @@
+import HoldfastTesting
+import TestSupport
+import Testing
+import TextFormats
+
+@testable import Holdfast
+@testable import RaftApply
+@testable import ServerAPI
+
+@Suite("The conditions and causes of commands", .throttled) struct ContextTests {
+    private static let commands: [FailoverCommand] = [
+        .heartbeat("us"), .pause("ap", reason: "", until: nil), .resume("ap", until: nil), .clearResync("ap"),
+        .drain("ap", max: 1), .dropExcess("ap"), .setLimits("ap", QueueLimits(entriesMax: 1)), .setLease(1000),
+        .setTotalLimits(TotalLimits(entriesMax: 9)), .setReplaySettings("ap", ReplaySettings(batchEntriesMax: 1)),
+        .retryDead("ap", .all, below: .max), .dropDead("ap", .all, below: .max),
+    ]
+
+    /// Queues two writes for ap, and makes the first one a dead letter.
+    private func park(in node: LocalAPI) async throws {
+        try await node.must("POST", "/append?region=ap", #"[{"key":"k","value":"old"},{"key":"k","value":"new"}]"#)
+        let queue = try await node.target.store.statistics(of: "ap").queue
+        let entries = ParkedEntries(queue: queue, positions: 1...1, cause: .attempts, attempts: 1, reason: "refused")
+        _ = try await node.target.perform(.park("ap", entries), adding: [])
+    }
+
+    @Test("a command checks its epoch in its own transaction") func stale() async throws {
+        let node = try await LocalAPI()
+        try await park(in: node)
+        try await node.must("POST", "/fail?region=us&to=eu")
+        let before = try await node.must("GET", "/state")
+        for command in Self.commands {
+            let guarded = command.with(FailoverCommand.Context(ifEpoch: 1))
+            let error = await #expect(throws: HoldfastError.self) { try await node.target.perform(guarded, adding: []) }
+            #expect(error?.code == .staleEpoch, "\(command)")
+            #expect(try FailoverCommand.decode(kind: guarded.kind, guarded.encoded()) == guarded)
+        }
+        #expect(try await node.must("GET", "/state") == before)
+        await node.backend.close()
+    }
+
+    @Test("a change of the configuration cannot remove a region that was added meanwhile") func concurrent()
+        async throws
+    {
+        let node = try await LocalAPI()
+        let change = try DeploymentChange(
+            .object([("remove", ["ap"].json), ("force", true.json)]),
+            changing: node.target.machine?.configuration
+        )
+        try await node.must("POST", "/configure", #"{"add":["sa"]}"#)
+        await #expect(throws: HoldfastError.self) { try await change.perform(on: node.target, ifEpoch: nil) }
+        #expect(try node.target.regions == ["us", "eu", "ap", "sa"])
+        await node.backend.close()
+    }
+
+    @Test("the encoding of a context is fixed, and a context cannot contain another one") func bytes() throws {
+        let context = FailoverCommand.Context(ifEpoch: 2, ifRegions: ["a"], cause: LeadCause(by: "b", reason: "c"))
+        let command = FailoverCommand.heartbeat("d").with(context)
+        #expect(command.kind == 44)
+        #expect(command.encoded().suffix(8) == [1, 1, 0x62, 1, 0x63, 17, 1, 0x64])
+        #expect(try FailoverCommand.decode(kind: 44, command.encoded()) == command)
+        for inner in [command, .raiseVersion(9)] {
+            #expect(throws: FormatError.self) { try FailoverCommand.decode(kind: 44, inner.with(context).encoded()) }
+        }
+    }
+
+    @Test("the socket refuses a stale retry, except for a tool, which has checked that itself") func retry()
+        async throws
+    {
+        let node = try await LocalAPI()
+        try await park(in: node)
+        let target = try node.target
+        let session = ControlSession(by: "a test") { target }
+        let retry = ControlMessage("retry-dead", ["region": "ap", "all": true])
+        #expect(try await session.answer(retry) { _ in }.members.optional("code") == "replaced")
+        _ = try await session.answer(
+            ControlMessage("hello", ["version": 1, "store": target.store.storeID.description])
+        ) { _ in }
+        #expect(try await session.answer(retry) { _ in }.members.optional("count") == 1)
+        await node.backend.close()
+    }
+}

@@ -1,0 +1,65 @@
+import Holdfast
+import HoldfastTesting
+import TestSupport
+import Testing
+import TextFormats
+
+@testable import ServerAPI
+
+@Suite("Reading a store through excerpts", .throttled) struct RemoteReadTests {
+    private typealias Rows = [[UInt8]]
+
+    /// The keys and values of up to `count` rows.
+    private func rows(_ view: borrowing StoreView, _ table: Table, from start: [UInt8], count: Int)
+        throws(HoldfastError) -> Rows
+    {
+        var rows: Rows = []
+        try view.scan(table, from: start) { key, value in
+            rows += [key, value.indices.map { value[$0] }]
+            return rows.count < 2 * count
+        }
+        return rows
+    }
+
+    @Test("each read has the same result as on the files, and sees one commit while the queue changes") func same()
+        async throws
+    {
+        let node = try await LocalAPI()
+        let target = try node.target
+        for sequence in 1...60 as ClosedRange<UInt64> {
+            _ = try await target.append([Noise.write(sequence, 50_000)], new: [], to: ["eu"], nil, 0)
+        }
+        await node.backend.close()
+        let path = node.directory.appending("store")
+        var (files, fetches) = (try StoreReader.open(path), 0)
+        let remote = try StoreReader.open(remote: "test") { (request) throws(HoldfastError) in
+            fetches += 1
+            let text = try files.look { (view) throws(HoldfastError) in try view.excerpt(request).members.json.text }
+            guard let members = (try? JSON(parsing: text)).flatMap(Members.init(json:)),
+                let excerpt = try? RowExcerpt(members)
+            else {
+                throw HoldfastError(code: .damaged, message: "The excerpt cannot be decoded.")
+            }
+            return excerpt
+        }
+        var random = SplitMix64(seed: 52)
+        let tables = try files.look { $0.tables }
+        for table in tables + tables {
+            let start = Bool.random(using: &random) ? [] : Key.number(UInt64.random(in: 0...70, using: &random))
+            for count in [1, 7, 1000] {
+                let read = { (view: borrowing StoreView) throws(HoldfastError) in
+                    try rows(view, table, from: start, count: count)
+                }
+                let isSame = try remote.look(read) == files.look(read)
+                #expect(isSame, "\(table) from \(start)")
+            }
+        }
+        #expect(fetches <= 3 * 6 * tables.count)
+        // The next read must not use the previous excerpt, which still has all entries.
+        let controller = try await RegionFailoverController.open(at: path, options: .small)
+        try await controller.acknowledge("eu", through: 59)
+        await controller.close()
+        files = try StoreReader.open(path)
+        #expect(try remote.look { (view) throws(HoldfastError) in try view.regionRow("eu")?.entries } == 1)
+    }
+}

@@ -1,0 +1,109 @@
+#if Server
+import Foundation
+import HTTPTransport
+import HTTPTypes
+import Holdfast
+import Logging
+import NIOCore
+import NIOPosix
+import NIOSSL
+import Platform
+import ServerAPI
+import TextFormats
+import ToolOptions
+
+/// The parts of a running node that are the same for a local store and for a replica.
+struct NodeProcess: Sendable {
+    let name: String
+    let directory: String
+    let endpoint: APIEndpoint
+    let configuration: ConfigurationFile
+    let deliveries: Deliveries
+    /// The files of the certificates that the node shows to its clients and to etcd.
+    let certificates: [String]
+    let logger: Logger
+    let loop: any EventLoop = MultiThreadedEventLoopGroup.singleton.next()
+
+    /// The largest append that is parsed on the event loop, which takes a millisecond.
+    private static let shortBytesMax = 64 << 10
+
+    var storeOptions: StoreOptions {
+        var options = StoreOptions.standard
+        options.logger = logger
+        return options
+    }
+
+    /// Serves a local store until the task is cancelled.
+    func runLocal() async throws {
+        try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+        let backend = try await LocalBackend(name, at: directory, options: storeOptions)
+        logger.notice("Ready", metadata: ["holdfast.http": "\(endpoint.address)", "holdfast.path": "\(directory)"])
+        if backend.target == nil { logger.notice("The directory has no store yet. POST /configure creates one") }
+        try await closing(backend.close) {
+            try await withThrowingTaskGroup { group in
+                group.addTask { try await backend.run { try await RegionReplays($0, member: name, deliveries).run() } }
+                group.addTask { try await serve(backend) }
+                for try await _ in group {}
+            }
+        }
+    }
+
+    /// Runs `body`, and then `close`; an error after the task was cancelled is no failure.
+    func closing(_ close: () async -> Void, after body: () async throws -> Void) async throws {
+        var failure: (any Error)?
+        do { try await body() } catch { failure = Task.isCancelled ? nil : error }
+        await close()
+        if let failure { throw failure }
+    }
+
+    /// Runs the HTTP API, and reloads changed files, until the task is cancelled.
+    func serve(_ backend: any Backend) async throws {
+        let api = NodeAPI(backend, deliveries) { state }
+        try await withThrowingTaskGroup { group in
+            group.addTask { try await server(api).run() }
+            group.addTask { try await api.run() }
+            group.addTask { try await endpoint.credentials.follow(logger) }
+            group.addTask { try await configuration.follow(logger) }
+            for try await _ in group {}
+        }
+    }
+
+    private func server(_ api: NodeAPI) -> APIServer {
+        let (credentials, rules) = (endpoint.credentials, BrowserRules(names: endpoint.names))
+        var server = APIServer(
+            address: endpoint.address,
+            loop: loop,
+            logger: logger,
+            limits: endpoint.limits,
+            handler: api.answer
+        )
+        server.isShort = { $0.path == "/append" && $0.body.count <= Self.shortBytesMax }
+        server.listens = ServiceManager.reportReady
+        server.tls = { credentials.server }
+        server.admit = { request, head, channel in
+            let tokens = credentials.tokens
+            request.access = tokens?.access(head.headerFields[.authorization]) ?? .unrestricted
+            // A page of another site cannot know a token. So with tokens, a proxy on this machine may use any name.
+            if !request.access.hasValidToken {
+                try rules.check(head, isLocal: tokens == nil && channel.localAddress?.isLoopback ?? false)
+            }
+            try NodeAPI.authorize(request)
+        }
+        return server
+    }
+
+    private var state: ServerState {
+        let credentials = endpoint.credentials
+        var state = ServerState(address: endpoint.base, version: programVersion)
+        state.needsCredentials = credentials.tokens != nil || credentials.needsCertificates
+        (state.exposure, state.credentialsProblem) = (endpoint.exposure, credentials.problem)
+        state.configurationProblem = configuration.problem
+        for path in certificates + configuration.receivers.current.values.compactMap(\.tls.certificatePath) {
+            // An unreadable file is reported where it is used. A chain expires with its first member.
+            let chain = try? NIOSSLCertificate.fromPEMBytes(try TextFile(reading: path).pem)
+            state.certificates[path] = chain?.map { Int64($0.notValidAfter) }.min()
+        }
+        return state
+    }
+}
+#endif

@@ -1,0 +1,64 @@
+#if Etcd
+import Foundation
+import Holdfast
+import HTTPTransport
+import NIOCore
+import Platform
+import RaftApply
+
+/// Transfers snapshots between members over their HTTP APIs.
+struct HTTPSnapshots: SnapshotTransport {
+    /// The directory with the snapshots that this member offers.
+    private let local: DirectoryTransport
+    /// The address at which other members reach this member's HTTP API, such as `http://10.0.0.1:7001`.
+    private let base: String
+    private let client: ReplicaClient
+
+    /// The beginning of the path of each snapshot.
+    private static let path = "/snapshots/"
+
+    init(directory: String, _ endpoint: APIEndpoint) {
+        local = DirectoryTransport(path: directory)
+        (base, client) = (endpoint.base, ReplicaClient(credentials: endpoint.credentials))
+    }
+
+    func offer(_ path: String, _ manifest: SnapshotManifest) async throws(HoldfastError) -> SnapshotManifest {
+        var offered = try await local.offer(path, manifest)
+        offered.location = base + Self.path + offered.location
+        return offered
+    }
+
+    func fetch(_ manifest: SnapshotManifest, to path: String) async throws(HoldfastError) {
+        guard let url = URL(string: manifest.location), url.postFault == nil else {
+            throw Self.unavailable("The snapshot's manifest has no valid address: '\(manifest.location)'.")
+        }
+        if let reason = await download(url, to: path) {
+            throw Self.unavailable("The snapshot could not be fetched from '\(manifest.location)': \(reason).")
+        }
+    }
+
+    /// Downloads a file; returns nil, or the reason if the download failed.
+    private func download(_ url: URL, to path: String) async -> String? {
+        let part = path + ".part"
+        defer { try? FileManager.default.removeItem(atPath: part) }
+        do {
+            // An earlier attempt may have left a part, if the process was killed.
+            try Data().write(to: URL(fileURLWithPath: part))
+            let file = try File(appendingTo: part)
+            let status = try await client.get(url) { try file.write([UInt8]($0.readableBytesView)) }
+            guard status == 200 else { return "the answer was \(status)" }
+            try FileManager.default.moveItem(atPath: part, toPath: path)
+            return nil
+        } catch {
+            return "\(error)"
+        }
+    }
+
+    private static func unavailable(_ message: String) -> HoldfastError {
+        HoldfastError(code: .logUnavailable, message: message + " The replica tries again.")
+    }
+
+    /// The file of a snapshot that this member offers.
+    func file(named name: String) -> String { local.path + "/" + name }
+}
+#endif

@@ -1,0 +1,49 @@
+#if Server
+import Foundation
+import HTTPTypes
+import Hummingbird
+import NIOCore
+import ServerAPI
+
+extension Response {
+    private static let pieceBytes = 256 << 10
+
+    init(_ response: APIResponse) {
+        var headers = HTTPFields()
+        for (name, value) in response.headers {
+            if let field = HTTPField.Name(name) { headers[field] = value }
+        }
+        let body: ResponseBody
+        switch response.body {
+        case .bytes(let bytes):
+            body = bytes.isEmpty ? ResponseBody() : ResponseBody(byteBuffer: ByteBuffer(bytes: bytes))
+        case .file(let path, let size):
+            body = ResponseBody(contentLength: size) { writer in
+                // Reading blocks, so leave the event loop.
+                try await withTaskExecutorPreference(globalConcurrentExecutor) {
+                    try await Self.send(URL(fileURLWithPath: path), size, to: &writer)
+                }
+            }
+        }
+        self.init(status: HTTPResponse.Status(code: response.status), headers: headers, body: body)
+    }
+
+    /// Sends a file; reads the next piece when the last one has left, so that memory use stays small.
+    @concurrent private static func send(
+        _ path: URL,
+        _ count: Int,
+        to writer: inout any ResponseBodyWriter
+    ) async throws {
+        let file = try FileHandle(forReadingFrom: path)
+        defer { try? file.close() }
+        var left = count
+        while left > 0, let piece = try file.read(upToCount: min(left, pieceBytes)), !piece.isEmpty {
+            left -= piece.count
+            try await writer.write(ByteBuffer(bytes: piece))
+        }
+        // The error closes the connection, so that the client does not take a part for the complete file.
+        guard left == 0 else { throw ChannelError.eof }
+        try await writer.finish(nil)
+    }
+}
+#endif

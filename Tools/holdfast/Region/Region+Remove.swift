@@ -1,0 +1,57 @@
+import ArgumentParser
+import Holdfast
+import TextFormats
+
+extension Region {
+    struct Remove: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "remove",
+            abstract: "Remove a region and its queue.",
+            discussion: """
+                If the region has queued writes or dead letters, this prints a plan, and discards them only with --yes. \
+                'holdfast lost' lists their positions afterwards. The acting primary and the local region cannot be \
+                removed: first use 'region switchover', or 'region failover --local'.
+
+                Example:
+                  holdfast region remove ./store sa-east-1
+                """
+        )
+
+        @OptionGroup var target: Target
+        @Flag(help: "Discard the region's queued writes and dead letters.")
+        var yes = false
+        @OptionGroup var epoch: EpochOption
+
+        func run() async throws {
+            let region = target.region
+            try await target.argument.withStore { store in
+                let queue = try await store.statistics(of: region)
+                guard try await store.state().machine.configuration.local != region else {
+                    throw Failure(
+                        .other,
+                        code: "illegalTransition",
+                        "'\(region)' is the local region. Nothing was changed. First name another one with "
+                            + "'holdfast region failover --local'."
+                    )
+                }
+                let fields = [
+                    Field("region", region), Field("entries", queue.entries),
+                    Field("dead", queue.dead, as: "dead letters"),
+                ]
+                guard yes || queue.entries == 0 && queue.dead == 0 else {
+                    let plan =
+                        [Field(json: "verb", "region remove"), Field(json: "store", target.argument.store)] + fields
+                    return try target.format.forObject.printPlan(
+                        "remove the region, and discard its writes",
+                        plan,
+                        next: "\(Advice.typed()) --yes"
+                    )
+                }
+                let events = try await store.configure(["remove": [region], "force": yes, "epoch": epoch.ifEpoch])
+                try target.format.forObject.print(
+                    fields + [Field("events", events, events.map(\.name).joined(separator: ", "))]
+                )
+            }
+        }
+    }
+}

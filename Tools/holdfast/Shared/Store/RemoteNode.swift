@@ -1,0 +1,80 @@
+import ArgumentParser
+import FoundationEssentials
+import HTTPTransport
+import Holdfast
+import Platform
+import TextFormats
+
+/// A `holdfast-node` that the command line names by its URL, in place of a store.
+struct RemoteNode: ServiceConnection {
+    /// The subcommands that work on a store's files, or that need a lasting connection.
+    private static let localVerbs = [
+        "init", "load", "digest", "diff", "check", "compact", "backup", "restore", "recover", "upgrade", "replay",
+        "drain",
+    ]
+
+    private let url: String
+    private let client: NodeClient
+
+    static func isURL(_ text: String) -> Bool {
+        let text = text.trimmingWhitespace.lowercased()
+        return text.hasPrefix("http://") || text.hasPrefix("https://")
+    }
+
+    /// Refuses an invalid URL, or one for a subcommand that cannot use it.
+    static func check(_ url: String) throws {
+        if let verb = HoldfastTool.verb, localVerbs.contains(verb) {
+            throw ValidationError("'\(verb)' needs a store's directory, not a URL. Run it on the node's machine.")
+        }
+        do throws(HoldfastError) { _ = try Self(url) } catch { throw ValidationError(error.message) }
+    }
+
+    /// Takes the credentials from the environment, so that neither `ps` nor an advised command shows them.
+    init(_ url: String) throws(HoldfastError) {
+        func invalid(_ reason: String) -> HoldfastError {
+            HoldfastError(code: .invalidConfiguration, message: "The node's URL cannot be used: \(reason).")
+        }
+        let address: HTTPAddress
+        do throws(HTTPAddress.Fault) { address = try HTTPAddress(url) } catch { throw invalid(error.description) }
+        guard address.url.user() == nil, address.url.query() == nil, address.url.fragment() == nil else {
+            throw invalid("it has a user, a query or a fragment. Put a token into HOLDFAST_TOKEN")
+        }
+        let environment = ProcessInfo.processInfo.environment.mapValues(\.trimmingWhitespace).filter {
+            !$0.value.isEmpty
+        }
+        let tls = HTTPClientTLS(
+            authorityPath: environment["HOLDFAST_AUTHORITY"],
+            certificatePath: environment["HOLDFAST_CERTIFICATE"],
+            privateKeyPath: environment["HOLDFAST_KEY"]
+        )
+        (self.url, client) = (url, NodeClient(address, token: environment["HOLDFAST_TOKEN"], tls))
+    }
+
+    /// The node may be one, and asking a local node for its freshness costs little.
+    var isReplica: Bool { true }
+
+    func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
+        try client.ask(request, within: milliseconds)
+    }
+
+    func openReader() throws(HoldfastError) -> StoreReader {
+        try StoreReader.open(remote: url) { (request) throws(HoldfastError) in try client.read(request).excerpt }
+    }
+
+    /// The process that has the store open, as its LOCK file names it.
+    func owner() throws(HoldfastError) -> String? { try client.read(RowExcerpt.Request([])).owner }
+}
+
+/// A way to send requests to the process that has a store open.
+protocol ServiceConnection: Sendable {
+    /// Whether the service can be behind its log.
+    var isReplica: Bool { get }
+
+    func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage
+}
+
+extension ControlClient: ServiceConnection {
+    func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
+        try ask(request, within: milliseconds) { _ in }
+    }
+}
