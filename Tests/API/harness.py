@@ -1,0 +1,212 @@
+"""Starts the programs in the directory HOLDFAST_PROGRAMS on the loopback interface, and talks to them."""
+
+import contextlib
+import http.client
+import http.server
+import json
+import os
+import pathlib
+import signal
+import socket
+import struct
+import subprocess
+import tempfile
+import threading
+import time
+import unittest
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+
+PROGRAMS = pathlib.Path(os.environ["HOLDFAST_PROGRAMS"]).resolve()
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+DEPLOYMENT = {"local": "us", "regions": ["us", "eu", "ap"], "suspectAfterMs": 3_600_000}
+
+
+def free_port() -> int:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        return int(listener.getsockname()[1])
+
+
+def until(condition: Callable[[], object]) -> None:
+    """Polls for something that another process brings about."""
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, "The condition did not become true."
+        time.sleep(0.01)
+
+
+def writes(numbers: Iterable[int], key: str | None = None, value: str = "v") -> str:
+    identity = {"origin": "us", "incarnation": 1}
+    return "".join(
+        json.dumps(identity | {"sequence": n, "key": key or f"k{n}", "value": value}) + "\n" for n in numbers
+    )
+
+
+def tool(*words: object, stdin: str = "", **environment: str) -> subprocess.CompletedProcess[str]:
+    command = [PROGRAMS / "holdfast", *map(str, words)]
+    variables = os.environ | {"no_proxy": "*"} | environment
+    # A file, because append saves the input of a pipe that it could not queue.
+    with tempfile.TemporaryFile("w+") as file:
+        file.write(stdin)
+        file.seek(0)
+        return subprocess.run(
+            command, stdin=file, env=variables, capture_output=True, text=True, timeout=120, check=False
+        )
+
+
+def ask_socket(directory: pathlib.Path, *messages: str) -> str:
+    """Sends messages after a hello on a new connection, and returns the last answer."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(str(directory / "control.sock"))
+        with connection.makefile("rb") as answers:
+            for message in ['hello {"version":1}', *messages]:
+                connection.sendall(struct.pack(">I", len(message.encode())) + message.encode())
+                answer = answers.read(*struct.unpack(">I", answers.read(4)))
+        return answer.decode()
+
+
+class Response(NamedTuple):
+    status: int
+    type: str
+    text: str
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.text)
+
+    @property
+    def lines(self) -> list[Any]:
+        return [json.loads(line) for line in self.text.splitlines()]
+
+
+class Node:
+    """A holdfast-node, which can be killed and started again."""
+
+    def __init__(self, directory: pathlib.Path, *options: object) -> None:
+        self.directory, self.port, self.token = directory, free_port(), ""
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.socket_directory = directory / "replica" if "--etcd" in options else directory
+        self._command = [
+            PROGRAMS / "holdfast-node",
+            directory,
+            "--listen",
+            f"127.0.0.1:{self.port}",
+            *map(str, options),
+        ]
+        self.start()
+
+    def start(self) -> None:
+        with open(f"{self.directory}.log", "ab") as log:
+            self.process = subprocess.Popen(self._command, stdout=log, stderr=log)
+        until(self._is_live)
+
+    def _is_live(self) -> bool:
+        assert self.process.poll() is None, pathlib.Path(f"{self.directory}.log").read_text()
+        with contextlib.suppress(OSError):
+            return self.ask("GET", "/live").status == 200
+        return False
+
+    def stop(self, by: int = signal.SIGKILL) -> int:
+        self.process.send_signal(by)
+        return self.process.wait(60)
+
+    def ask(self, method: str, path: str, body: object = "") -> Response:
+        headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)) as connection:
+            connection.request(method, path, (body if isinstance(body, str) else json.dumps(body)).encode(), headers)
+            response = connection.getresponse()
+            return Response(response.status, response.getheader("Content-Type", ""), response.read().decode())
+
+    def get(self, path: str) -> Response:
+        return self._must("GET", path, "")
+
+    def post(self, path: str, body: object = "") -> Response:
+        return self._must("POST", path, body)
+
+    def _must(self, method: str, path: str, body: object) -> Response:
+        response = self.ask(method, path, body)
+        assert response.status in (200, 204), f"{method} {path}: {response}"
+        return response
+
+    def queue(self, region: str) -> Any:
+        return next(row for row in self.get("/state").json["regions"] if row["region"] == region)
+
+    def problems(self) -> str:
+        return " ".join(row["problem"] for row in self.get("/overview").json["problems"])
+
+    def park(self, region: str, count: int) -> None:
+        """Makes dead letters of the first entries of a queue."""
+        head = ask_socket(self.socket_directory, f'batch {{"region":"{region}","entries":0}}')
+        first = self.queue(region)["head"]
+        members = {"region": region, "queue": json.loads(head[3:])["batch"]["queue"], "first": first}
+        answer = ask_socket(self.socket_directory, "park " + json.dumps(members | {"through": first + count - 1}))
+        assert answer.startswith("ok"), answer
+
+
+class Receiver(http.server.ThreadingHTTPServer):
+    """A region that records the keys and the token of each batch, and responds with `status`."""
+
+    def __init__(self) -> None:
+        self.status = 200
+        self.received: list[tuple[str, str | None]] = []
+        super().__init__(("127.0.0.1", 0), _ReceiverHandler)
+        self.url = f"http://127.0.0.1:{self.server_port}/writes"
+        threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
+
+
+class _ReceiverHandler(http.server.BaseHTTPRequestHandler):
+    server: Receiver
+
+    def do_POST(self) -> None:
+        lines, status = self.rfile.read(int(self.headers["Content-Length"])).splitlines(), self.server.status
+        if status == 200:
+            self.server.received += [(json.loads(line)["key"], self.headers["Authorization"]) for line in lines]
+        self.send_response_only(status)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+
+class ProgramTest(unittest.TestCase):
+    """A test with a directory, whose processes end with it."""
+
+    maxDiff = None
+
+    def setUp(self) -> None:
+        self.directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="holdfast-api-")))
+        self._etcd = ""
+
+    def local(self, *options: object, name: str = "local") -> Node:
+        node = Node(self.directory / name, *options)
+        self.addCleanup(node.stop)
+        return node
+
+    def replica(self, *options: object, name: str = "r1") -> Node:
+        self._etcd = self._etcd or self._start_etcd()
+        node = self.local("--name", name, "--etcd", self._etcd, "--maintenance", 100, *options, name=name)
+        until(lambda: name in node.ask("GET", "/metrics").text or node.ask("GET", "/metrics").status == 401)
+        return node
+
+    def receiver(self) -> Receiver:
+        receiver = Receiver()
+        self.addCleanup(receiver.server_close)
+        self.addCleanup(receiver.shutdown)
+        return receiver
+
+    def _start_etcd(self) -> str:
+        client, peer = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
+        options = {
+            "data-dir": self.directory / "etcd",
+            "listen-client-urls": client,
+            "advertise-client-urls": client,
+            "listen-peer-urls": peer,
+            "initial-advertise-peer-urls": peer,
+            "initial-cluster": f"default={peer}",
+            "heartbeat-interval": 20,
+            "election-timeout": 200,
+        }
+        command = ["etcd", *(f"--{name}={value}" for name, value in options.items())]
+        process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        return client.removeprefix("http://")

@@ -1,0 +1,200 @@
+"""Compares the responses of every route, socket request and subcommand with those of a release.
+
+The golden files are recorded once, with the programs of that release:
+
+    HOLDFAST_PROGRAMS=DIRECTORY HOLDFAST_RECORD=1 python3 -m unittest test_released
+
+A response may have more members than the recorded one. CHANGED lists the other intended differences.
+"""
+
+import contextlib
+import json
+import os
+import pathlib
+import re
+import shlex
+from typing import Any
+
+from harness import DEPLOYMENT, Node, ProgramTest, ask_socket, tool, until, writes
+
+GOLDEN = pathlib.Path(__file__).with_name("2511535")
+# Members whose values depend on the time, on random numbers or on the machine; only their type is compared.
+VARYING = re.compile(
+    r"(?i).*(AtMs|nowMs|beforeMs|oldestMs|silen(t|ce)Ms|agoMs|SeenMs|createdMs|UpMs|timeMs|index|digest|uuid|bytes.*"
+    r"|seconds|storeId|lastTransaction|checksum|sha256|lag|movedMs|TickMs|chain|redelivered|openedBy|madeMs|elapsedMs)"
+)
+TOOL_ADVICE = "'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
+# Recorded texts that were changed on purpose, and what replaces each one.
+CHANGED: list[tuple[str, str]] = [
+    # New parameters and members.
+    (", epoch, primaryIsOff. Nothing", ", epoch, primaryIsOff, reason. Nothing"),
+    ("bytesMax, force.", "bytesMax, force, add, remove."),
+    ("'lease' and 'append'.", "'lease', 'append', 'wal-start' and 'wal-append'."),
+    ("See the guide 'Run on etcd'.", "GET /openapi.json lists the routes."),
+    # The advice for a full queue is a sentence.
+    (
+        "queued: replay and acknowledge.",
+        "queued. Wait until the region has received its queue, or raise the limit.",
+    ),
+    ('limit.","limit":"entries","path":"s"', f'limit. {TOOL_ADVICE}","limit":"entries","path":"s"'),
+]
+
+ROUTES = """
+GET /state | GET /configuration | GET /plan | GET /ready | GET /lead | POST /append?region=eu @1
+POST /configure {"regions":["us"]} | POST /configure {"local":"us"} | POST /configure [] | POST /configure {"x":1}
+POST /configure {"local":"u s","regions":[]} | POST /configure {"local":"us","regions":["eu"]}
+POST /configure @deployment | GET /live | GET /ready | GET /health | GET /state | GET /state?consistency=local
+GET /state?consistency=x | GET /nothing | PUT /state | HEAD /state | GET /configuration | GET /metrics | GET /deliveries
+GET /status | GET /overview | GET / | POST /append?region=eu&region=ap @1-6 | POST /append?region=eu @6-7
+POST /append @1 | POST /append?region=mars @1 | POST /append?region=eu {"key":1} | POST /append?region=eu&epoch=9 @8
+POST /append?region=eu <html> | GET /batches?region=eu&max=2 | GET /batches | GET /batches?region=eu&max=x
+GET /batches?region=mars | POST /acknowledge?region=eu&through=1 | POST /acknowledge?region=eu
+POST /acknowledge?region=eu&through=99 | POST /acknowledge?region=eu&through=2&epoch=9 | POST /drain?region=eu&max=1
+POST /drain?region=eu&epoch=9 | GET /replay?region=eu | POST /replay?region=eu {"attemptsMax":3,"exhausted":"parkKey"}
+POST /replay?region=eu {"rate":0} | POST /replay?region=eu {"exhausted":"x"}
+POST /replay?region=eu {"backoffBaseMs":99999} | POST /replay?region=eu {"x":1} | POST /replay?region=eu&epoch=9 {}
+PARK eu 3 | GET /dlq?region=eu&values=base64 | GET /dlq?region=eu&position=9 | GET /dlq?region=eu&max=1&from=4
+GET /dlq?region=eu&values=x | POST /dlq/retry?region=eu | POST /dlq/retry?region=eu&position=9
+POST /dlq/retry?region=eu&all=true&key=k | POST /dlq/retry?region=eu&position=3&epoch=9
+POST /dlq/retry?region=eu&position=3
+POST /append?region=eu {"origin":"us","incarnation":1,"sequence":20,"key":"k4","value":"v"}
+POST /dlq/retry?region=eu&key=k4 | POST /dlq/retry?region=eu&key=k4&dropReplaced=true
+POST /dlq/drop?region=eu&all=true | POST /clear-resync?region=eu | POST /pause?region=eu&reason=moved
+POST /pause?region=mars | POST /pause?region=eu&epoch=9 | POST /pause?region=eu x=1 | GET /status | GET /overview
+POST /resume?region=eu | POST /resume?region=eu | POST /heartbeat?region=eu | POST /heartbeat?region=eu&epoch=9
+GET /plan | GET /lead | POST /lead?region=us&process=1 | POST /link lease {"region":"eu"}
+POST /link pause {"region":"eu"} | POST /switchover?region=eu&epoch=9 | POST /fail?region=eu
+POST /fail?region=us&force=true | POST /fail?region=us&epcoh=1 | POST /fail?region=us&primaryIsOff=1
+POST /fail?region=us&to=ap&epoch=1 | GET /lead?after=1 | POST /readmit?region=us | POST /heartbeat?region=us
+POST /readmit?region=us&epoch=1 | POST /readmit?region=us | POST /switchover?region=us
+POST /configure {"entriesMax":6,"tiers":[["us"],["eu"]]} | POST /append?region=ap @30
+POST /configure {"regions":["us","eu"]} | POST /configure {"regions":["us","eu"],"force":true} | GET /state
+GET /metrics | GET /digest | POST /check-digest | GET /digest?index=1 | POST /raise-version | POST /snapshot
+GET /snapshots/.x
+"""
+
+SOCKET = """
+hello {"version":1} | hello {"version":2} | hello {"version":1,"store":"x"} | nothing {} | pause {"region":"eu","x":1}
+look | health | lead | append {"regions":["eu","ap"]} @1-6 | append {"regions":["mars"]} @1
+append {"regions":["eu"],"epoch":9} @7 | batch {"region":"eu","entries":2} | batch {"region":"mars"}
+ack {"region":"eu","through":1} | ack {"region":"eu","through":99} | take {"region":"eu","queue":2,"through":2}
+set-attempts {"region":"eu","queue":2,"position":3,"attempts":1} | park {"region":"eu","queue":2,"first":3,"through":4}
+retry-dead {"region":"eu","positions":[3]} | retry-dead {"region":"eu"} | drop-dead {"region":"eu","all":true}
+clear-resync {"region":"eu"} | pause {"region":"eu","reason":"moved"} | pause {"region":7} | resume {"region":"eu"}
+heartbeat {"region":"eu"} | set-replay {"region":"eu","batchEntries":0} | set-total-limits {"entries":99}
+set-limits {"region":"ap","entries":2,"overflow":"dropOldest"} | set-limits {"region":"ap","overflow":"x"}
+drop-excess {"region":"ap"} | lease {"region":"us"} | fail {"region":"eu"} | fail {"region":"us","to":"eu","epoch":1}
+readmit {"region":"us"} | heartbeat {"region":"us"} | readmit {"region":"us"} | switchover {"region":"us","epoch":9}
+switchover {"region":"us"} | set-lease {"leaseMs":1000} | accept-clock
+"""
+
+SUBCOMMANDS = """
+queues s | init s --local us --regions us,eu,ap --suspect-after-ms 3600000 | init s --local us --regions us | info s
+version | append s --region eu --region ap @1-6 | append s --region mars @1 | append s --region eu --if-epoch 9 @7
+queues s | records s --region eu --values utf8 | records s --region mars | get s --region eu --position 2
+get s --region eu --position 9 | ack s --region eu --through 1 | ack s --region eu --through 99
+drain s --region eu --max 1 | snapshot s | digest s | diff s s
+region replay s eu --attempts-max 1 --exhausted park --batch-entries 1 | region replay s eu --rate 0
+replay s --region eu --once --exec "grep -qv k[34]" | dlq list s | dlq show s --region eu --position 3
+dlq export s --region eu | dlq retry s --region eu --position 9 | dlq retry s --region eu --position 3
+dlq drop s --region eu --position 4 | dlq drop s --region eu --position 4 --yes | lost s | region limits s
+region limits s ap --entries 2 --overflow dropOldest | region limits s ap --entries 6 | append s --region ap @8
+region status s | region plan s | region pause s eu --reason moved | region resume s eu | region clear-resync s eu
+region fail s eu | region fail s us --to ap | region readmit s us | region heartbeat s us | region readmit s us
+region switchover s us | region lease s | region follow s --count 1 | history s | check s --level deep | upgrade s
+compact s --in-place | backup s --to b | restore b --to r --yes | recover s --to n | load l | clock accept s
+"""
+
+
+def steps(script: str) -> list[str]:
+    return [step.strip() for step in re.split(r"[|\n]", script) if step.strip()]
+
+
+def split_input(step: str) -> tuple[str, str]:
+    """Splits off `@FIRST-LAST`, which stands for writes with those numbers."""
+    match = re.fullmatch(r"(.*) @(\d+)(?:-(\d+))?", step)
+    return (match[1], writes(range(int(match[2]), int(match[3] or match[2]) + 1))) if match else (step, "")
+
+
+def masked(value: Any, name: str = "") -> Any:
+    if isinstance(value, dict):
+        return {key: masked(member, key) for key, member in value.items()}
+    if isinstance(value, list):
+        return [masked(element, name) for element in value]
+    return f"<{type(value).__name__}>" if VARYING.fullmatch(name) and value is not None else value
+
+
+def parsed(text: str) -> list[Any]:
+    """The lines of a text as JSON where they are that, without the parts that differ between runs."""
+    text = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UUID", text)
+    text = re.sub(r"(?<=127\.0\.0\.1:)\d+|(?<=applied )\d+|(?<=holdfast-api-)\w+|\d{8}T\d{6}Z?", "N", text)
+    lines = []
+    for line in text.splitlines():
+        word, members = re.fullmatch(r"((?:ok|error) )?(.*)", line).groups()
+        try:
+            lines += [word] * bool(word) + [masked(json.loads(members))]
+        except ValueError:
+            lines.append(line)
+    return lines
+
+
+def restricted(actual: Any, recorded: Any) -> Any:
+    """`actual` without the members that `recorded` lacks."""
+    if isinstance(actual, dict) and isinstance(recorded, dict):
+        return {key: restricted(actual[key], recorded[key]) for key in recorded if key in actual}
+    if isinstance(actual, list) and isinstance(recorded, list) and len(actual) == len(recorded):
+        return [restricted(*pair) for pair in zip(actual, recorded)]
+    return actual
+
+
+class ReleasedTest(ProgramTest):
+    def compare(self, name: str, results: list[dict[str, Any]]) -> None:
+        path = GOLDEN / f"{name}.jsonl"
+        if os.environ.get("HOLDFAST_RECORD"):
+            path.write_text("".join(json.dumps(result, separators=(",", ":")) + "\n" for result in results))
+        text = path.read_text()
+        for old, new in [] if os.environ.get("HOLDFAST_RECORD") else CHANGED:
+            text = text.replace(old, new)
+        for actual, recorded in zip(results, map(json.loads, text.splitlines()), strict=True):
+            with self.subTest(recorded["request"]):
+                self.assertEqual(restricted(actual, recorded), recorded)
+
+    def route(self, node: Node, step: str) -> dict[str, Any]:
+        request, body = split_input(step)
+        method, path, *rest = request.split(" ", 2)
+        if method == "PARK":
+            node.park(path, int(rest[0]))
+            return {}
+        response = node.ask(method, path, DEPLOYMENT if rest == ["@deployment"] else "".join(rest) + body)
+        content: Any = None if path == "/" else parsed(response.text)
+        if path == "/metrics":
+            content = {line.split()[2]: line.split()[3] for line in content if line.startswith("# TYPE")}
+        if path == "/overview":
+            # The number of samples depends on the time.
+            del content[0]["history"]
+        return {"status": response.status, "type": response.type, "body": content}
+
+    def test_routes(self) -> None:
+        node = self.replica()
+        until(lambda: node.get("/status").json["leader"] and node.get("/status").json["replicas"][0]["address"])
+        self.compare("routes", [{"request": step} | self.route(node, step) for step in steps(ROUTES)])
+
+    def test_socket(self) -> None:
+        node = self.replica()
+        node.post("/configure", DEPLOYMENT)
+        answers = [ask_socket(node.socket_directory, "\n".join(split_input(step))) for step in steps(SOCKET)]
+        self.compare(
+            "socket", [{"request": step, "answer": parsed(text)} for step, text in zip(steps(SOCKET), answers)]
+        )
+
+    def test_subcommands(self) -> None:
+        results = []
+        with contextlib.chdir(self.directory):
+            for step in steps(SUBCOMMANDS):
+                command, lines = split_input(step)
+                words = shlex.split(command)
+                has_format = words[0] != "load" and words[:2] != ["dlq", "export"]
+                outcome = tool(*words, *["--format", "jsonl"] * has_format, stdin=lines)
+                output = {"output": parsed(outcome.stdout), "errors": parsed(outcome.stderr)}
+                results.append({"request": step, "status": outcome.returncode} | output)
+        self.compare("subcommands", results)
