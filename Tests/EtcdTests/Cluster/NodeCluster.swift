@@ -37,7 +37,7 @@ final class NodeCluster: Sendable {
                     port: try LoopbackPort.free(),
                     in: directory.path,
                     own.map(\.endpoint),
-                    ["--maintenance", "200"] + arguments
+                    (arguments.contains("--maintenance") ? [] : ["--maintenance", "200"]) + arguments
                 )
             )
         }

@@ -28,9 +28,11 @@ import Testing
         var errors: [String]
     }
 
-    @Test("it shows the lead, the queues and the problems as text, on a desktop and on a dark phone") func page()
-        async throws
-    {
+    @Test(
+        "it shows the lead, the queues and the problems as text, on a desktop and on a dark phone",
+        arguments: [false, true]
+    )
+    func page(hasTokens: Bool) async throws {
         let (etcd, directory, receiver) = (try await EtcdCluster(), try TemporaryDirectory(), try Receiver())
         let (reader, operate) = (String(repeating: "r", count: 16), String(repeating: "o", count: 16))
         try "read \(reader)\noperate \(operate)\n".write(
@@ -40,9 +42,10 @@ import Testing
         )
         // The names of regions cannot have markup, but they can be long, or mean something to JavaScript.
         let (long, markup) = (String(repeating: "W", count: 63), #"<img src=x onerror="alert(1)"></p><b>"#)
-        let options = [
-            "--http-tokens", directory.appending("tokens"), "--region", "__proto__=http://127.0.0.1:\(receiver.port)/",
-        ]
+        let options =
+            (hasTokens ? ["--http-tokens", directory.appending("tokens")] : []) + [
+                "--region", "__proto__=http://127.0.0.1:\(receiver.port)/",
+            ]
         let node = Node("toString", port: try LoopbackPort.free(), in: directory.path, etcd.endpoints, options)
         try node.start()
         defer { node.end(by: SIGKILL) }
@@ -58,7 +61,9 @@ import Testing
         _ = try await ask("/append?region=__proto__&region=\(long)", "-d", #"{"key":"bad","value":"v"}"#)
         try await until { try await ask("/overview").contains("refuses position 1") }
 
-        let words = [Tool.python, Tool.source("Tests/EtcdTests/Cluster/browser.py").path, url + "/", reader]
+        let words = [
+            Tool.python, Tool.source("Tests/EtcdTests/Cluster/browser.py").path, url + "/", hasTokens ? reader : "",
+        ]
         let outcome = try await Tool.runBeside(words, program: "/usr/bin/env")
         try #require(outcome.status == 0, "\(outcome.talk)")
         let seen = try JSONDecoder().decode(Seen.self, from: Data(outcome.output.utf8))
@@ -74,10 +79,13 @@ import Testing
                 #expect(view.text.contains(text), "\(view.text)")
             }
         }
-        // The copied command does what the page says.
+        // Only a command that runs as it is can be copied, and it does what the page says.
+        #expect(seen.copied.isEmpty == hasTokens)
+        guard !hasTokens else { return }
         #expect(seen.copied.hasPrefix("curl ") && seen.copied.contains("\(url)/replay?region=__proto__"))
-        let command = seen.copied + " -H 'Authorization: Bearer \(operate)'"
-        #expect(try await Tool.runBeside(["-c", command], program: "/bin/sh").output.contains(#""exhausted":"park""#))
+        #expect(
+            try await Tool.runBeside(["-c", seen.copied], program: "/bin/sh").output.contains(#""exhausted":"park""#)
+        )
     }
 }
 #endif

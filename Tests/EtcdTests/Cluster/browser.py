@@ -1,5 +1,7 @@
 """browser.py URL TOKEN: opens the status page in Chromium, and prints as JSON what a person sees there.
 
+TOKEN is empty for a node without tokens.
+
 It looks twice: on a desktop, and on a phone in dark mode. HOLDFAST_PICTURES names a directory for pictures of both."""
 
 import json
@@ -21,9 +23,11 @@ options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
 with webdriver.Chrome(options, webdriver.ChromeService("/usr/bin/chromedriver")) as browser:
     find, wait, views = lambda path: browser.find_element("css selector", path), WebDriverWait(browser, 120), []
     browser.get(url)
-    wait.until(lambda _: find("#token").is_displayed())
-    before = find("body").text
-    find("#token").send_keys(token + "\n")
+    before = copied = ""
+    if token:
+        wait.until(lambda _: find("#token").is_displayed())
+        before = find("body").text
+        find("#token").send_keys(token + "\n")
     wait.until(lambda _: find("main").is_displayed())
     for name, width, scheme in ("desktop", 1200, "light"), ("phone", 360, "dark"):
         screen = {"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": False}
@@ -40,8 +44,8 @@ with webdriver.Chrome(options, webdriver.ChromeService("/usr/bin/chromedriver"))
             browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
             browser.save_screenshot(f"{pictures}/{name}.png")
     browser.execute_cdp_cmd("Browser.grantPermissions", {"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]})
-    button = browser.find_elements("css selector", "#problems button")[-1]
-    browser.execute_script("arguments[0].click()", button)
-    copied = wait.until(lambda _: browser.execute_script("return navigator.clipboard.readText()"))
+    if buttons := browser.find_elements("css selector", "#problems button"):
+        browser.execute_script("arguments[0].click()", buttons[-1])
+        copied = wait.until(lambda _: browser.execute_script("return navigator.clipboard.readText()"))
     errors = [line["message"] for line in browser.get_log("browser") if "401" not in line["message"]]
     print(json.dumps({"before": before, "views": views, "copied": copied, "errors": errors}))

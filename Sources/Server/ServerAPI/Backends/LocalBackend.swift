@@ -44,9 +44,13 @@ package final class LocalBackend: Backend {
             try await openIfPresent()
             guard target == nil else { return false }
             let change = try change()
+            var configuration = change.configuration
+            // The failure detector would add this default a moment after the response.
+            configuration.detectorPauseAfterMilliseconds =
+                configuration.detectorPauseAfterMilliseconds ?? configuration.suspectAfterMilliseconds
             let created = try await RegionFailoverController.create(
                 at: path,
-                configuration: change.configuration,
+                configuration: configuration,
                 limits: change.limits(changing: .unlimited),
                 options: options
             )
