@@ -34,7 +34,7 @@ final class ConfigurationFile: Sendable {
         }
     }
 
-    /// Why the present file is not in use; nil if it is.
+    /// The error of the last reload; nil if the file is valid and applied.
     var problem: String? { fault.withLock { $0 } }
 
     /// Applies each valid change until the task is cancelled.

@@ -2,7 +2,7 @@ private import Bytes
 
 /// Who has changed the acting primary, and why.
 package struct LeadCause: Sendable, Hashable {
-    /// The longest caller, and the longest reason, in bytes.
+    /// The maximum length of ``caller`` and of ``reason``, in UTF-8 bytes.
     package static let bytesMax = 255
 
     /// The source of the request, such as "POST /fail from 10.0.0.7".

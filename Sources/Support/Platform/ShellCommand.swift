@@ -94,7 +94,7 @@ package struct ShellCommand: Sendable {
 
     /// Leaves the pipe to a `cat`, which ends with the last background process.
     ///
-    /// If the pipe were closed, their next line on standard error would kill them with SIGPIPE.
+    /// Closing the pipe would kill a background process with SIGPIPE at its next write to standard error.
     private func handOver(_ pipe: File) {
         // A shell gives /dev/null to a background command as its input, unless that comes from another descriptor.
         let relay = "exec 3<&0; command -p cat <&3 " + (showsBackgroundErrors ? ">&2 &" : ">/dev/null 2>&1 &")

@@ -28,7 +28,7 @@ extension Response {
         self.init(status: HTTPResponse.Status(code: response.status), headers: headers, body: body)
     }
 
-    /// Sends a file; reads the next piece when the last one has left, so that memory use stays small.
+    /// Streams a file in chunks with backpressure, so that memory use is bounded.
     @concurrent private static func send(
         _ path: URL,
         _ count: Int,

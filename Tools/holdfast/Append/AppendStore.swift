@@ -5,7 +5,7 @@ import Platform
 ///
 /// A connection to a service stays open, because it blocks no other process.
 final class AppendStore {
-    /// How long the store is kept without any input, and how long while the input flows and another process waits.
+    /// The idle time after which the store is closed, and the longest hold of its lock while another process waits.
     private static let keptMilliseconds: Int64 = 1000
 
     private let path: StorePath

@@ -14,7 +14,7 @@ package protocol Backend: Sendable {
     /// The parts that only a replica has; nil for a local store.
     var replicated: ReplicaBackend? { get }
 
-    /// Returns when reads are as fresh as `consistency` says.
+    /// Waits until reads satisfy the consistency level.
     func wait(for consistency: ReadConsistency) async throws(HoldfastError)
 
     /// The deployment and its queues as of one commit.
@@ -37,13 +37,13 @@ extension Backend {
         return target
     }
 
-    /// The store, once it is as fresh as `consistency` says.
+    /// Waits until reads satisfy the consistency level, and returns the store.
     func store(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> ReplayStore {
         try await wait(for: consistency)
         return try requireTarget().store
     }
 
-    /// Like ``view(_:)``, but throws if there is no deployment.
+    /// Returns the failover machine and the queues as of one commit; throws `notConfigured` without a deployment.
     func deployment(_ consistency: ReadConsistency) async throws(HoldfastError) -> (
         machine: FailoverMachine, view: ReplicaView
     ) {

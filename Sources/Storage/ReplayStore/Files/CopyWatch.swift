@@ -4,7 +4,7 @@ private import Platform
 /// Notices when another program copies the files of an open store, as `cp -a`, `rsync` and `tar` do.
 ///
 /// Such a program opens and reads one file after the other. Until it has finished, nothing that the copy needs is
-/// overwritten: LMDB keeps the pages of the present commit, and the journal uses none of its files again. After a
+/// overwritten: LMDB keeps the pages of the current commit, and no journal file is reused. After a
 /// transaction that bypassed the journal, no further records are written, since the copy may lack their predecessor.
 ///
 /// This is a precaution, not a guarantee: nothing tells the store when a copy has ended, so it goes by time limits.
