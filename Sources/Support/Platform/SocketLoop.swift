@@ -1,5 +1,4 @@
 // Unsafe: `poll` takes a pointer to an array that is valid for the call; a job is run exactly once, on this executor.
-// The pointer for each thread is only a number.
 
 private import Dispatch
 private import Glibc
@@ -25,17 +24,6 @@ private import Glibc
 
     private let state = Lock(State())
     private let alarm: (read: File, write: File)
-
-    /// The key of a number for each thread: how many jobs of a loop wait behind the running one.
-    private static let waitingJobs = {
-        var key = pthread_key_t()
-        let status = unsafe pthread_key_create(&key, nil)
-        precondition(status == 0, "pthread_key_create gave \(status)")
-        return key
-    }()
-
-    /// Whether this thread is that of a loop on which other requests wait.
-    package static var hasWaitingJobs: Bool { unsafe pthread_getspecific(waitingJobs) != nil }
 
     /// Starts the thread, which runs `body`, and ends after it.
     package static func run(name: String, _ body: @escaping @Sendable (SocketLoop) async -> Void) throws(SystemError)
@@ -94,10 +82,7 @@ private import Glibc
                 state.isSleeping = state.jobs.isEmpty && !state.isEnded
                 return (state.jobs, state.isEnded)
             }
-            for (index, job) in jobs.enumerated() {
-                unsafe pthread_setspecific(Self.waitingJobs, UnsafeRawPointer(bitPattern: jobs.count - index - 1))
-                run(job)
-            }
+            for (index, job) in jobs.enumerated() { WaitingRequests.behind(jobs.count - index - 1) { run(job) } }
             guard jobs.isEmpty else { continue }
             if isEnded { return }
             sleep(&waits)

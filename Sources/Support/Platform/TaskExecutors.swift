@@ -1,3 +1,5 @@
+private import Synchronization
+
 /// Runs the steps of tasks where a function takes them, such as an event loop's `execute`.
 public final class HandedExecutor: TaskExecutor {
     private let execute: @Sendable (@escaping @Sendable () -> Void) -> Void
@@ -9,6 +11,17 @@ public final class HandedExecutor: TaskExecutor {
     public func enqueue(_ job: consuming ExecutorJob) {
         let job = UnownedJob(job)
         execute { unsafe job.runSynchronously(on: self.asUnownedTaskExecutor()) }
+    }
+}
+
+extension HandedExecutor {
+    /// An executor for the requests of a server on one event loop, whose appends share their syncs.
+    public static func forRequests(_ execute: @escaping @Sendable (@escaping @Sendable () -> Void) -> Void) -> Self {
+        let queued = Atomic(0)
+        return Self { job in
+            queued.add(1, ordering: .relaxed)
+            execute { WaitingRequests.behind(queued.subtract(1, ordering: .relaxed).newValue, run: job) }
+        }
     }
 }
 

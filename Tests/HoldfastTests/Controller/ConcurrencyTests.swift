@@ -74,6 +74,31 @@ private final class GateTime: TimeSource {
         #expect(try StoreCheck.run(deployment.path, level: .full).findings == [])
     }
 
+    @Test("appends that wait on one event loop share a commit") func eventLoop() async throws {
+        let (directory, time) = (try TemporaryDirectory(in: MountedDisk.fastDirectory), GateTime())
+        let controller = try await RegionFailoverController.create(
+            at: directory.appending("store"),
+            configuration: FailoverConfiguration(local: "us", regions: ["us", "eu"]),
+            options: StoreOptions(logger: .silent),
+            time: time
+        )
+        // After fast commits, a lone caller runs its transaction itself.
+        for number in 1...8 as ClosedRange<UInt64> { try await controller.append([write(number)], to: "eu") }
+        let loop = DispatchQueue(label: "event loop")
+        let executor = HandedExecutor.forRequests { loop.async(execute: $0) }
+        loop.suspend()
+        time.arm()
+        let calls = (101...132 as ClosedRange<UInt64>).map { number in
+            Task(executorPreference: executor) { try await controller.append([write(number)], to: "eu").durability }
+        }
+        loop.async { time.open() }
+        loop.resume()
+        var commits: Set<AppendReceipt.Durability> = []
+        for call in calls { commits.insert(try await call.value) }
+        #expect(commits.count < calls.count / 2)
+        await controller.close()
+    }
+
     /// The result of a call, without the number of its transaction.
     private struct Told: Equatable {
         var positions: [Range<UInt64>] = []

@@ -57,7 +57,7 @@ struct APIServer: Sendable {
             logger: quiet
         )
         // Connections inherit the executor, so that short requests change no thread.
-        let executor = HandedExecutor { [loop] in loop.execute($0) }
+        let executor = HandedExecutor.forRequests { [loop] in loop.execute($0) }
         // NIO traps if the server's own task is cancelled while a new connection waits for it.
         let serving = Task(executorPreference: executor) { try await server.run() }
         let result = await withTaskCancellationHandler {

@@ -271,8 +271,7 @@ extension CallCollector {
         /// thread runs it.
         mutating func lead() -> Work? {
             guard canBeLed, !isRunning, count >= expected, bytes < AppendCall.shortBytesMax else { return nil }
-            // Those requests would wait for this transaction, and each would then get one of its own.
-            return SocketLoop.hasWaitingJobs ? nil : take()
+            return WaitingRequests.exist ? nil : take()
         }
 
         /// Notes that a transaction has ended.
