@@ -1,4 +1,6 @@
+internal import RegionFailover
 internal import ReplayFormat
+internal import ReplayStore
 internal import TextFormats
 
 /// What a client of the HTTP API may do; each role includes the ones before it.
@@ -18,43 +20,183 @@ package struct ControlOperation: Sendable {
     package let role: Role?
     /// Any other member is refused, because a misspelled or newer condition must not be ignored.
     package let members: [String]
+    /// Decodes the request's command; nil if the session has a function of its own for the request.
+    let command: Decoder?
 
-    private init(_ role: Role?, _ members: [String]) { (self.role, self.members) = (role, members) }
+    typealias Decoder = @Sendable (Members) throws(JSONError) -> FailoverCommand
 
-    private static let selection = ["region", "all", "positions", "keyBase64", "epoch"]
+    private init(_ role: Role?, _ members: [String], _ command: Decoder? = nil) {
+        (self.role, self.members, self.command) = (role, members, command)
+    }
 
     /// The operations by name.
-    package static let all: [String: Self] = [
+    package static let all = [clients, primaries, settings, replays].reduce(into: [String: Self]()) {
+        $0.merge($1) { _, _ in preconditionFailure("two operations have the same name") }
+    }
+
+    private static let clients: [String: Self] = [
         "hello": Self(.read, ["version", "store", "operator"]),
         "look": Self(.read, []),
         "health": Self(.read, []),
         "lead": Self(.read, ["after", "waitMs"]),
         "append": Self(.write, ["regions", "epoch", "waitMs"]),
-        "ack": Self(.write, ["region", "through", "batch", "epoch"]),
-        "heartbeat": Self(.write, ["region", "epoch"]),
+        "ack": Self(.write, ["region", "through", "batch", "epoch"]) { (request) throws(JSONError) in
+            .acknowledge(
+                try request.region(),
+                through: try request.required("through"),
+                batch: try request.optional("batch", Members.self).map(SentBatch.init),
+                ifEpoch: try request.optional("epoch")
+            )
+        },
+        "heartbeat": Self(.write, ["region", "epoch"]) { (request) throws(JSONError) in .heartbeat(try request.region())
+        },
         "lease": Self(.write, ["region", "process", "drained"]),
-        "wal-start": Self(.write, []),
+        "wal-start": Self(.write, []) { _ in .wal(.start(nonce: .random(in: 0 ... .max))) },
         "wal-append": Self(.write, ["region", "log", "base", "fence", "raisesFence"]),
-        "configure": Self(.operate, DeploymentChange.members + ["epoch"]),
-        "fail": Self(.operate, ["region", "to", "force", "epoch", "primaryIsOff", "progress", "reason"]),
-        "switchover": Self(.operate, ["region", "epoch", "withinMs", "progress", "reason"]),
-        "set-lease": Self(.operate, ["leaseMs", "epoch"]),
-        "readmit": Self(.operate, ["region", "maximumPending", "force", "epoch"]),
-        "clear-resync": Self(.operate, ["region", "epoch"]),
-        "pause": Self(.operate, ["region", "reason", "untilMs", "epoch"]),
-        "resume": Self(.operate, ["region", "untilMs", "epoch"]),
-        "drop-excess": Self(.operate, ["region", "epoch"]),
-        "set-limits": Self(.operate, ["region"] + QueueLimits.names + ["epoch"]),
-        "set-total-limits": Self(.operate, ["entries", "bytes", "epoch"]),
-        "set-replay": Self(.operate, ReplaySettings.names + ["epoch"]),
-        "retry-dead": Self(.operate, selection + ["force", "dropReplaced"]),
-        "drop-dead": Self(.operate, selection),
-        "accept-clock": Self(.operate, []),
-        "wal-reset": Self(.operate, ["log"]),
-        "wal-skip": Self(.operate, ["region"]),
-        "batch": Self(nil, ["region", "entries", "bytes", "waitMs", "interrupt"]),
-        "take": Self(nil, ["region", "queue", "through"]),
-        "set-attempts": Self(nil, ["region", "queue", "position", "attempts"]),
-        "park": Self(nil, ["region", "queue", "first", "through", "byKey", "attempts", "reason", "rowBytes"]),
     ]
+
+    private static let primaries: [String: Self] = [
+        "fail": Self(.operate, ["region", "to", "force", "epoch", "primaryIsOff", "progress", "reason"]) {
+            (request) throws(JSONError) in
+            let (region, successor) = (try request.region(), try request.optional("to", RegionID.self))
+            let force = try request.optional("force") ?? false
+            guard successor != nil || !force else { throw JSONError("\"force\" needs \"to\"") }
+            return .failover(of: region, to: successor, force: force, ifEpoch: try request.optional("epoch"))
+        },
+        "switchover": Self(.operate, ["region", "epoch", "withinMs", "progress", "reason"]) {
+            (request) throws(JSONError) in .switchover(try request.region(), ifEpoch: try request.optional("epoch"))
+        },
+        "set-lease": Self(.operate, ["leaseMs", "epoch"]) { (request) throws(JSONError) in
+            .setLease(try request.optional("leaseMs"))
+        },
+        "readmit": Self(.operate, ["region", "maximumPending", "force", "epoch"]) { (request) throws(JSONError) in
+            .readmit(
+                try request.region(),
+                maximumPending: try request.optional("maximumPending") ?? 0,
+                force: try request.optional("force") ?? false,
+                ifEpoch: try request.optional("epoch")
+            )
+        },
+        "clear-resync": Self(.operate, ["region", "epoch"]) { (request) throws(JSONError) in
+            .clearResync(try request.region())
+        },
+        "wal-reset": Self(.operate, ["log"]) { (request) throws(JSONError) in
+            .wal(.reset(ifLog: try request.optional("log"), nonce: .random(in: 0 ... .max)))
+        },
+        "wal-skip": Self(.operate, ["region"]) { (request) throws(JSONError) in .wal(.skip(try request.region())) },
+    ]
+
+    private static let selection = ["region", "all", "positions", "keyBase64", "epoch"]
+
+    private static let settings: [String: Self] = [
+        "configure": Self(.operate, DeploymentChange.members + ["epoch"]),
+        "pause": Self(.operate, ["region", "reason", "untilMs", "epoch"]) { (request) throws(JSONError) in
+            .pause(
+                try request.region(),
+                reason: try request.optional("reason") ?? "",
+                until: try request.optional("untilMs")
+            )
+        },
+        "resume": Self(.operate, ["region", "untilMs", "epoch"]) { (request) throws(JSONError) in
+            .resume(try request.region(), until: try request.optional("untilMs"))
+        },
+        "drop-excess": Self(.operate, ["region", "epoch"]) { (request) throws(JSONError) in
+            .dropExcess(try request.region())
+        },
+        "set-limits": Self(.operate, ["region"] + QueueLimits.names + ["epoch"]) { (request) throws(JSONError) in
+            .setLimits(try request.region(), try QueueLimits(request))
+        },
+        "set-total-limits": Self(.operate, ["entries", "bytes", "epoch"]) { (request) throws(JSONError) in
+            .setTotalLimits(
+                TotalLimits(entriesMax: try request.optional("entries"), bytesMax: try request.optional("bytes"))
+            )
+        },
+        "set-replay": Self(.operate, ReplaySettings.names + ["epoch"]) { (request) throws(JSONError) in
+            .setReplaySettings(try request.region(), try ReplaySettings(request))
+        },
+        "retry-dead": Self(.operate, selection + ["force", "dropReplaced"]) { (request) throws(JSONError) in
+            .retryDead(try request.region(), try DeadLetterSelection(request), below: .max)
+        },
+        "drop-dead": Self(.operate, selection) { (request) throws(JSONError) in
+            .dropDead(try request.region(), try DeadLetterSelection(request), below: .max)
+        },
+        "accept-clock": Self(.operate, []),
+    ]
+
+    private static let replays: [String: Self] = [
+        "batch": Self(nil, ["region", "entries", "bytes", "waitMs", "interrupt"]),
+        "take": Self(nil, ["region", "queue", "through"]) { (request) throws(JSONError) in
+            .take(try request.region(), through: try request.place("through"))
+        },
+        "set-attempts": Self(nil, ["region", "queue", "position", "attempts"]) { (request) throws(JSONError) in
+            .setAttempts(try request.region(), at: try request.place("position"), try request.required("attempts"))
+        },
+        "park": Self(nil, ["region", "queue", "first", "through", "byKey", "attempts", "reason", "rowBytes"]) {
+            (request) throws(JSONError) in .park(try request.region(), try ParkedEntries(request))
+        },
+    ]
+}
+
+extension Members {
+    fileprivate func region() throws(JSONError) -> RegionID { try required("region") }
+
+    fileprivate func place(_ name: String) throws(JSONError) -> FailoverCommand.QueuePlace {
+        FailoverCommand.QueuePlace(queue: try required("queue"), position: try required(name))
+    }
+}
+
+extension FailoverCommand {
+    /// The command of a request.
+    init(_ kind: String, _ members: Members) throws(JSONError) {
+        guard let decode = ControlOperation.all[kind]?.command else { throw JSONError("'\(kind)' is not a command") }
+        self = try decode(members)
+    }
+}
+
+extension ControlMessage {
+    /// The request for a command; nil for one that only the store's own process gives.
+    package init?(_ command: FailoverCommand) {
+        switch command {
+        case .heartbeat(let region): self.init("heartbeat", ["region": region])
+        case .demoteAndPromote(let region, let epoch): self.init("fail", ["region": region, "epoch": epoch])
+        case .replacePrimary(let region, let successor, let force, let epoch):
+            self.init("fail", ["region": region, "to": successor, "force": force, "epoch": epoch])
+        case .switchover(let region, let epoch): self.init("switchover", ["region": region, "epoch": epoch])
+        case .readmit(let region, let most, let force, let epoch):
+            self.init("readmit", ["region": region, "maximumPending": most, "force": force, "epoch": epoch])
+        case .pause(let region, let reason, let until):
+            self.init("pause", ["region": region, "reason": reason, "untilMs": until])
+        case .resume(let region, let until): self.init("resume", ["region": region, "untilMs": until])
+        case .clearResync(let region): self.init("clear-resync", ["region": region])
+        case .acknowledge(let region, let through, let batch, let epoch):
+            self.init("ack", ["region": region, "through": through, "batch": batch?.members, "epoch": epoch])
+        case .take(let region, let place):
+            self.init("take", ["region": region, "queue": place.queue, "through": place.position])
+        case .dropExcess(let region): self.init("drop-excess", ["region": region])
+        case .setLimits(let region, let limits):
+            self.init("set-limits", Members([("region", region.json)] + limits.members.all))
+        case .setTotalLimits(let limits):
+            self.init("set-total-limits", ["entries": limits.entriesMax, "bytes": limits.bytesMax])
+        case .setReplaySettings(let region, let settings): self.init("set-replay", settings.members(region))
+        case .setAttempts(let region, let place, let attempts):
+            self.init(
+                "set-attempts",
+                ["region": region, "queue": place.queue, "position": place.position, "attempts": attempts]
+            )
+        case .park(let region, let entries):
+            let members: Members = [
+                "region": region, "queue": entries.queue, "first": entries.positions.lowerBound,
+                "through": entries.positions.upperBound, "byKey": entries.cause == .key, "attempts": entries.attempts,
+                "reason": entries.reason,
+            ]
+            self.init("park", members)
+        case .retryDead(let region, let selection, _): self.init("retry-dead", selection.members(region))
+        case .dropDead(let region, let selection, _): self.init("drop-dead", selection.members(region))
+        case .setLease(let milliseconds): self.init("set-lease", ["leaseMs": milliseconds])
+        case .wal(.reset(let log, _)): self.init("wal-reset", ["log": log])
+        case .wal(.skip(let region)): self.init("wal-skip", ["region": region])
+        case .configure, .closing, .observe, .append, .appendFromOutbox, .drain, .raiseVersion, .wal, .withContext:
+            return nil
+        }
+    }
 }

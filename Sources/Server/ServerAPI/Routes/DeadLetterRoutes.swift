@@ -111,7 +111,7 @@ private struct DeadLetterRequest {
             throw BadRequest("Select dead letters with 'position' (can be repeated), 'key' or 'all=true'.")
         }
         let store = try await api.backend.store()
-        try checkFound(try await store.deadPositions(region, selection))
+        if case .positions = selection { try checkFound(try await store.deadPositions(region, selection)) }
         return store
     }
 
