@@ -1,0 +1,142 @@
+#!/usr/bin/env python3
+"""Measures durable appends over TCP: http_rates.py HOLDFAST_NODE [ROUNDS]
+
+A local node, three replicas on three etcd members, and one NATS JetStream server take turns of two seconds, with 1
+and with 64 clients. NATS runs with 'sync_interval: always', which needs version 2.10, and with its default.
+NATS_SERVER names its program. The files are below TMPDIR. A ratio is the median of the ratios of all rounds."""
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+CLIENTS = (1, 64)
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
+def once_running(request: Callable[[], object]) -> None:
+    """Repeats a request until the server has started."""
+    for _ in range(300):
+        with contextlib.suppress(OSError):
+            request()
+            return
+        time.sleep(0.1)
+    request()
+
+
+def ask_node(port: int, path: str, body: bytes | None = None) -> Any:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://127.0.0.1:{port}{path}", body) as response:
+        return json.load(response)
+
+
+def ask_nats(port: int, subject: str, body: str = "") -> Any:
+    with socket.create_connection(("127.0.0.1", port), timeout=5) as connection, connection.makefile("rb") as lines:
+        request = f'CONNECT {{"verbose":false}}\r\nSUB reply 1\r\nPUB {subject} reply {len(body)}\r\n{body}\r\n'
+        connection.sendall(request.encode())
+        header = next(line for line in lines if line.startswith(b"MSG"))
+        return json.loads(lines.read(int(header.split()[-1])))
+
+
+@dataclass
+class Contestant:
+    protocol: str
+    directory: pathlib.Path
+    cleanup: contextlib.ExitStack
+    port: int = field(default_factory=free_port)
+    acknowledged: int = 0
+
+    def start(self, *command: object) -> None:
+        self.directory.mkdir(exist_ok=True)
+        with open(self.directory / "log", "ab") as log:
+            process = subprocess.Popen([str(word) for word in command], cwd=self.directory, stdout=log, stderr=log)
+        self.cleanup.callback(process.wait)
+        self.cleanup.callback(process.send_signal, signal.SIGKILL)
+
+    def configure(self) -> None:
+        if self.protocol == "nats":
+            stream = '{"name":"eu","subjects":["eu"],"storage":"file"}'
+            once_running(lambda: ask_nats(self.port, "$JS.API.STREAM.CREATE.eu", stream))
+        else:
+            once_running(lambda: ask_node(self.port, "/configure", b'{"local":"us","regions":["us","eu"]}'))
+
+    def rate(self, client: pathlib.Path, clients: int) -> float:
+        count, seconds = subprocess.check_output([client, self.protocol, str(self.port), str(clients), "2"]).split()
+        self.acknowledged += int(count)
+        return int(count) / float(seconds)
+
+    def stored(self) -> int:
+        if self.protocol == "nats":
+            return int(ask_nats(self.port, "$JS.API.STREAM.INFO.eu")["state"]["messages"])
+        return sum(region["entries"] for region in ask_node(self.port, "/state")["regions"])
+
+
+def start_replicas(replicas: Contestant, node: str) -> None:
+    clients, peers = ([f"http://127.0.0.1:{free_port()}" for _ in range(3)] for _ in range(2))
+    members = ",".join(f"e{number}={peer}" for number, peer in enumerate(peers))
+    for number, (client, peer) in enumerate(zip(clients, peers, strict=True)):
+        urls = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}"]
+        urls += [f"--initial-advertise-peer-urls={peer}", f"--initial-cluster={members}"]
+        replicas.start("etcd", f"--name=e{number}", "--snapshot-count=10000", *urls)
+    for name, port in zip(["r1", "r2", "r3"], [replicas.port, free_port(), free_port()], strict=True):
+        replicas.start(node, name, "--name", name, "--listen", f"127.0.0.1:{port}", "--etcd", ",".join(clients))
+
+
+def start_nats(nats: Contestant, setting: str) -> None:
+    nats.directory.mkdir()
+    (nats.directory / "nats.conf").write_text(
+        f"listen: 127.0.0.1:{nats.port}\njetstream {{ store_dir: data\n{setting} }}"
+    )
+    nats.start(os.environ.get("NATS_SERVER", "nats-server"), "-c", "nats.conf")
+
+
+def measure(node: str, rounds: int, cleanup: contextlib.ExitStack) -> list[dict[tuple[str, int], float]]:
+    directory = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
+    client = directory / "client"
+    subprocess.run(["cc", "-O2", "-o", client, pathlib.Path(__file__).with_name("tcp_client.c")], check=True)
+    protocols = {"local": "holdfast", "replicas": "holdfast", "nats-sync": "nats", "nats-default": "nats"}
+    contestants = {name: Contestant(protocol, directory / name, cleanup) for name, protocol in protocols.items()}
+    contestants["local"].start(node, "data", "--listen", f"127.0.0.1:{contestants['local'].port}")
+    start_replicas(contestants["replicas"], node)
+    start_nats(contestants["nats-sync"], "sync_interval: always")
+    start_nats(contestants["nats-default"], "")
+    for contestant in contestants.values():
+        contestant.configure()
+    results = [
+        {(name, clients): each.rate(client, clients) for clients in CLIENTS for name, each in contestants.items()}
+        for _ in range(rounds + 1)
+    ]
+    for name, contestant in contestants.items():
+        if (stored := contestant.stored()) != contestant.acknowledged:
+            sys.exit(f"{name} has acknowledged {contestant.acknowledged} appends, but stores {stored}.")
+    # The first round warms up the servers.
+    return results[1:]
+
+
+def main() -> None:
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    with contextlib.ExitStack() as cleanup:
+        results = measure(os.path.abspath(sys.argv[1]), int(sys.argv[2]) if len(sys.argv) > 2 else 5, cleanup)
+    for name, clients in results[0]:
+        rate = statistics.median(result[name, clients] for result in results)
+        ratio = statistics.median(result["local", clients] / result[name, clients] for result in results)
+        print(f"{name:12} {clients:2} clients {rate:8,.0f} appends/s; local / {name}: {ratio:.2f}")
+
+
+main()

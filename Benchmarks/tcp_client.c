@@ -1,0 +1,104 @@
+// The load generator of http_rates.py: tcp_client holdfast|nats PORT CLIENTS SECONDS
+//
+// Each client has a connection with one append of 128 bytes in flight. The program prints the number of acknowledged
+// appends and the elapsed seconds, and exits with 1 at the first response that is not an acknowledgement.
+
+#define _GNU_SOURCE
+#include <arpa/inet.h>
+#include <err.h>
+#include <netinet/tcp.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <time.h>
+#include <unistd.h>
+
+struct client {
+    int socket;
+    size_t filled;
+    char response[4096];
+};
+
+static bool is_nats;
+
+static double now(void) {
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    return (double)time.tv_sec + (double)time.tv_nsec / 1e9;
+}
+
+static void send_text(const struct client *client, const char *text, int length) {
+    if (write(client->socket, text, (size_t)length) != length) err(1, "write");
+}
+
+static void send_append(struct client *client) {
+    static long number;
+    char value[129], body[256], request[512];
+    for (int index = 0; index < 128; index++) value[index] = (char)('a' + rand() % 26);
+    value[128] = 0;
+    int size = snprintf(body, sizeof body, "{\"key\":\"key:%010ld\",\"value\":\"%s\"}", ++number, value);
+    const char *http = "POST /append?region=eu HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n%s";
+    int length = is_nats
+        ? snprintf(request, sizeof request, "PUB eu ack.%d.%d %d\r\n%s\r\n", getpid(), client->socket, size, body)
+        : snprintf(request, sizeof request, http, size, body);
+    client->filled = 0;
+    send_text(client, request, length);
+}
+
+static void connect_client(struct client *client, int port) {
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons((uint16_t)port)};
+    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    client->socket = socket(AF_INET, SOCK_STREAM, 0);
+    if (connect(client->socket, (struct sockaddr *)&address, sizeof address) != 0) err(1, "connect");
+    setsockopt(client->socket, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+    if (!is_nats) return;
+    for (char byte = 0; byte != '\n';) {
+        if (read(client->socket, &byte, 1) != 1) errx(1, "NATS sent no greeting");
+    }
+    char text[128];
+    const char *hello = "CONNECT {\"verbose\":false}\r\nSUB ack.%d.%d 1\r\n";
+    send_text(client, text, snprintf(text, sizeof text, hello, getpid(), client->socket));
+}
+
+// Reads what has arrived, and returns whether the acknowledgement is complete.
+static bool receive(struct client *client) {
+    char *response = client->response;
+    ssize_t count = read(client->socket, response + client->filled, sizeof client->response - 1 - client->filled);
+    if (count <= 0) errx(1, "the connection ended after: %s", response);
+    client->filled += (size_t)count;
+    response[client->filled] = 0;
+    if (!strstr(response, is_nats ? "}\r\n" : "]\n") && !strstr(response, "}\n")) return false;
+    if (strstr(response, "\"error\"") || !strstr(response, is_nats ? "\"seq\":" : "\"accepted\":1")) {
+        errx(1, "the append failed: %s", response);
+    }
+    return true;
+}
+
+int main(int count, char **arguments) {
+    if (count != 5) errx(64, "usage: tcp_client holdfast|nats PORT CLIENTS SECONDS");
+    is_nats = strcmp(arguments[1], "nats") == 0;
+    int in_flight = atoi(arguments[3]), poller = epoll_create1(0);
+    struct client *clients = calloc((size_t)in_flight, sizeof *clients);
+    for (int index = 0; index < in_flight; index++) {
+        connect_client(&clients[index], atoi(arguments[2]));
+        struct epoll_event event = {.events = EPOLLIN, .data.ptr = &clients[index]};
+        epoll_ctl(poller, EPOLL_CTL_ADD, clients[index].socket, &event);
+    }
+    double start = now(), end = start + atof(arguments[4]);
+    for (int index = 0; index < in_flight; index++) send_append(&clients[index]);
+    long acknowledged = 0;
+    while (in_flight > 0) {
+        struct epoll_event events[64];
+        int ready = epoll_wait(poller, events, 64, 30000);
+        if (ready <= 0) errx(1, "no response within 30 s");
+        for (int index = 0; index < ready; index++) {
+            if (!receive(events[index].data.ptr)) continue;
+            acknowledged++;
+            if (now() < end) send_append(events[index].data.ptr);
+            else in_flight--;
+        }
+    }
+    printf("%ld %f\n", acknowledged, now() - start);
+}
