@@ -45,7 +45,7 @@ struct VerbCell {
             if service != nil { wanted.output.replace(#""open":false"#, with: #""open":true"#) }
             #expect(outcome.status == wanted.status, "\(comment): \(outcome.talk)")
             #expect(wanted.status == 0 || state.content == .new, comment)
-            #expect(lasting(outcome.output) == wanted.output, comment)
+            #expect(VerbUse.lasting(outcome.output) == wanted.output, comment)
         } else {
             #expect(outcome.status == status, "\(comment): \(outcome.talk)")
         }
@@ -118,19 +118,10 @@ struct VerbCell {
         let name = "\(state.content) \(use.command)"
         if let known = Self.references.withLock({ $0[name] }) { return known }
         var outcome = try run(equal)
-        outcome.output = lasting(outcome.output)
+        outcome.output = VerbUse.lasting(outcome.output)
         Self.references.withLock { $0[name] = outcome }
         return outcome
     }
 
     private static let references = Mutex<[String: Tool.Outcome]>([:])
-
-    /// The output without members that depend on the time, on the path, on the process that has the store open, or on
-    /// whether it has merged small blocks yet.
-    private func lasting(_ output: String) -> String {
-        let names = /uuid|oldestMs|fileBytes|openedBy|message|action|next|store|storedBytes|blocks/
-        return output.replacing(/"([A-Za-z]+)":("[^"]*"|[^,}]*)/) { member in
-            member.output.1.wholeMatch(of: names) == nil ? member.output.0 : ""
-        }
-    }
 }

@@ -27,6 +27,15 @@ struct VerbUse: Sendable {
     /// The verb must change nothing, and end with this exit code.
     struct Refusal: Error { let status: Int32 }
 
+    /// The output without members that depend on the time, on the path, on the process that has the store open, or on
+    /// whether it has merged small blocks yet.
+    static func lasting(_ output: String) -> String {
+        let names = /uuid|oldestMs|fileBytes|openedBy|message|action|next|store|storedBytes|blocks/
+        return output.replacing(/"([A-Za-z]+)":("[^"]*"|[^,}]*)/) { member in
+            member.output.1.wholeMatch(of: names) == nil ? member.output.0 : ""
+        }
+    }
+
     static let all = reading + copying + changing + refusing
 
     private static let reading =
