@@ -116,3 +116,27 @@ groups:
         annotations:
           summary: "The log cannot be trimmed, so etcd fills up."
           page: RunOnEtcd.md#space-in-etcd
+
+      - alert: HoldfastDiskAlmostFull
+        expr: min by (job, instance) (holdfast_disk_free_bytes / holdfast_disk_size_bytes) < 0.1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is more than 90 % full."
+          page: RunOnEtcd.md#disk-space
+
+      - alert: HoldfastReplicaReserveReached
+        expr: max by (job, member) (holdfast_replica_disk_reserve_ratio) >= 0.8
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Replica {{ $labels.member }} has little more disk space than its reserve, so appends are refused now or soon."
+          page: RunOnEtcd.md#disk-space
+
+      - alert: HoldfastCertificateExpires
+        expr: min by (job, instance, path) (holdfast_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.path }} of {{ $labels.instance }} expires within two weeks."
+          page: RunANode.md#tokens-and-certificates

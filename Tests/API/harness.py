@@ -6,6 +6,7 @@ import http.server
 import json
 import os
 import pathlib
+import shutil
 import signal
 import socket
 import struct
@@ -83,11 +84,12 @@ class Response(NamedTuple):
 class Node:
     """A holdfast-node, which can be killed and started again."""
 
-    def __init__(self, directory: pathlib.Path, *options: object) -> None:
+    def __init__(self, directory: pathlib.Path, *options: object, wrapper: Iterable[object] = ()) -> None:
         self.directory, self.port, self.token = directory, free_port(), ""
         self.url = f"http://127.0.0.1:{self.port}"
         self.socket_directory = directory / "replica" if "--etcd" in options else directory
         self._command = [
+            *map(str, wrapper),
             PROGRAMS / "holdfast-node",
             directory,
             "--listen",
@@ -102,7 +104,7 @@ class Node:
         until(self._is_live)
 
     def _is_live(self) -> bool:
-        assert self.process.poll() is None, pathlib.Path(f"{self.directory}.log").read_text()
+        assert self.process.poll() is None, self.log
         with contextlib.suppress(OSError):
             return self.ask("GET", "/live").status == 200
         return False
@@ -128,6 +130,10 @@ class Node:
         response = self.ask(method, path, body)
         assert response.status in (200, 204), f"{method} {path}: {response}"
         return response
+
+    @property
+    def log(self) -> str:
+        return pathlib.Path(f"{self.directory}.log").read_text()
 
     def queue(self, region: str) -> Any:
         return next(row for row in self.get("/state").json["regions"] if row["region"] == region)
@@ -176,16 +182,30 @@ class ProgramTest(unittest.TestCase):
         self.directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="holdfast-api-")))
         self._etcd = ""
 
-    def local(self, *options: object, name: str = "local") -> Node:
-        node = Node(self.directory / name, *options)
+    def local(self, *options: object, name: str = "local", wrapper: Iterable[object] = ()) -> Node:
+        node = Node(self.directory / name, *options, wrapper=wrapper)
         self.addCleanup(node.stop)
         return node
 
-    def replica(self, *options: object, name: str = "r1") -> Node:
-        self._etcd = self._etcd or self._start_etcd()
-        node = self.local("--name", name, "--etcd", self._etcd, "--maintenance", 100, *options, name=name)
+    def replica(
+        self, *options: object, name: str = "r1", maintenance: int = 100, wrapper: Iterable[object] = ()
+    ) -> Node:
+        options = ("--name", name, "--etcd", self.etcd, "--maintenance", maintenance, *options)
+        node = self.local(*options, name=name, wrapper=wrapper)
         until(lambda: name in node.ask("GET", "/metrics").text or node.ask("GET", "/metrics").status == 401)
         return node
+
+    @property
+    def etcd(self) -> str:
+        """The address of an etcd, which starts at the first use."""
+        self._etcd = self._etcd or self._start_etcd()
+        return self._etcd
+
+    def lose_etcd(self) -> None:
+        self._etcd_process.kill()
+        self._etcd_process.wait()
+        shutil.rmtree(self.directory / "etcd")
+        self._etcd = ""
 
     def receiver(self) -> Receiver:
         receiver = Receiver()
@@ -206,7 +226,7 @@ class ProgramTest(unittest.TestCase):
             "election-timeout": 200,
         }
         command = ["etcd", *(f"--{name}={value}" for name, value in options.items())]
-        process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self._etcd_process = process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
         return client.removeprefix("http://")

@@ -82,7 +82,7 @@ class ToolByURLTest(ProgramTest):
             (75, "does not respond", "region", "pause", away, "eu"),
             (78, "not that of a current holdfast-node", "queues", node.url + "/other"),
             (64, "HOLDFAST_TOKEN", "queues", node.url.replace("//", "//user:secret@")),
-            (64, "not a URL", "backup", node.url, "--to", self.directory),
+            (64, "not a URL", "check", node.url),
             (64, "not a URL", "drain", node.url, "--region", "eu"),
             (64, "not a URL", "init", node.url, "--local", "us", "--regions", "us"),
         ]:

@@ -15,3 +15,23 @@ tests:
       - expr: max by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 12m
         exp_samples: [{"labels": "{alertname=\"HoldfastLogNotTrimmed\"}", "value": 1}]
+  - name: a replica reaches its reserve, its disk fills up, and then its certificate has two weeks left
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_replica_disk_reserve_ratio{job="holdfast",instance="r1",member="r1"}', values: '0.7x2 0.9x2 0.1x9'}
+      - {series: 'holdfast_disk_size_bytes{job="holdfast",instance="r1"}', values: '100x15'}
+      - {series: 'holdfast_disk_free_bytes{job="holdfast",instance="r1"}', values: '11x5 5x2 50x6'}
+      - {series: 'holdfast_certificate_expiry_timestamp_seconds{job="holdfast",instance="r1",path="r.pem"}', values: '1210200x15'}
+    promql_expr_test:
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{"labels": "{alertname=\"HoldfastReplicaReserveReached\"}", "value": 1}]
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{"labels": "{alertname=\"HoldfastDiskAlmostFull\"}", "value": 1}]
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples: [{"labels": "{alertname=\"HoldfastCertificateExpires\"}", "value": 1}]

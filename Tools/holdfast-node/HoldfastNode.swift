@@ -1,4 +1,6 @@
 import ArgumentParser
+import Foundation
+import TextFormats
 import ToolOptions
 
 #if Server
@@ -17,7 +19,7 @@ import ToolOptions
               holdfast-node status --node http://127.0.0.1:7001
             """,
         version: programVersion,
-        subcommands: [Run.self, Status.self],
+        subcommands: [Run.self, Status.self, Restore.self],
         defaultSubcommand: Run.self
     )
 
@@ -30,6 +32,15 @@ import ToolOptions
             do { try command.checkRepeatedOptions(in: arguments) } catch { exit(withError: error) }
         }
         await main(arguments)
+    }
+}
+
+extension ExitCode {
+    /// Writes a message to standard error.
+    init(_ code: Int32, reporting message: String) {
+        // If standard error cannot be written, the message cannot be shown at all.
+        try? FileHandle.standardError.write(contentsOf: Data("holdfast-node: \(printable(message))\n".utf8))
+        self.init(code)
     }
 }
 #else

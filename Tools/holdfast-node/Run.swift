@@ -48,6 +48,8 @@ struct Run: AsyncParsableCommand {
     var clients: ClientOptions
     @OptionGroup(title: "Replicas")
     var replica: EtcdOptions
+    @OptionGroup(title: "Replicas")
+    var retention: RetentionOptions
 
     func run() async throws {
         System.obeyEndingSignals()
@@ -109,8 +111,8 @@ struct Run: AsyncParsableCommand {
             !FileSystem.exists(directory + "/replica")
         {
             throw ValidationError(
-                "'\(shown)' has a local store, whose writes a replica would not send. Leave out --etcd, or give the replica "
-                    + "another directory."
+                "'\(shown)' has a local store, whose writes a replica would not send. Leave out --etcd, or move the store "
+                    + "into a new cluster: holdfast-node restore '\(shown)' --to NEW --etcd \(printable(replica.etcd ?? ""))"
             )
         }
     }
@@ -137,7 +139,7 @@ struct Run: AsyncParsableCommand {
     private func serve(_ node: NodeProcess) async throws {
         guard let endpoints = replica.etcd else { return try await node.runLocal() }
         #if Etcd
-        try await node.runReplica(endpoints, replica)
+        try await node.runReplica(endpoints, replica, retention)
         #else
         throw ValidationError(
             "This was built without etcd, so it cannot use '\(printable(endpoints))'. Build it with --traits Etcd."

@@ -78,10 +78,6 @@ struct Status: AsyncParsableCommand {
         return answer.body
     }
 
-    private static func failure(_ message: String) -> ExitCode {
-        // If standard error cannot be written, the message cannot be shown at all.
-        try? File(adopting: 2, path: "standard error").write(Array("holdfast-node: \(printable(message))\n".utf8))
-        return ExitCode(69)
-    }
+    private static func failure(_ message: String) -> ExitCode { ExitCode(69, reporting: message) }
 }
 #endif

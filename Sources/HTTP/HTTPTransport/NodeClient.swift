@@ -45,9 +45,28 @@ package struct NodeClient: Sendable {
         return answer
     }
 
-    private func post(_ route: String, _ body: [UInt8], seconds: UInt64, isChange: Bool) throws(HoldfastError)
-        -> [UInt8]
-    {
+    /// Downloads the data file of a new backup to `path`, which must not exist yet.
+    package func downloadBackup(to path: String) throws(HoldfastError) {
+        let file = try system { () throws(SystemError) in try File(appendingTo: path) }
+        let failure = Lock<SystemError?>(nil)
+        do throws(HoldfastError) {
+            // The node responds only after it has copied and verified the whole store.
+            _ = try post("/backup", [], seconds: 2 * 3600, isChange: false) { piece in
+                do throws(SystemError) { try file.write(piece) } catch { failure.withLock { $0 = error } }
+                return failure.withLock { $0 == nil }
+            }
+        } catch {
+            throw failure.withLock { $0 }.map { HoldfastError($0).at(path) } ?? error
+        }
+    }
+
+    private func post(
+        _ route: String,
+        _ body: [UInt8],
+        seconds: UInt64,
+        isChange: Bool,
+        download: (@Sendable ([UInt8]) -> Bool)? = nil
+    ) throws(HoldfastError) -> [UInt8] {
         var request: CurlRequest
         do {
             let address = try HTTPAddress(base + route)
@@ -66,6 +85,7 @@ package struct NodeClient: Sendable {
         (request.silenceSecondsMax, request.wholeBodyBytesMax) = (seconds, Self.responseBytesMax)
         // A repeated append of writes without an identity would queue them twice.
         request.needsNewConnection = isChange
+        request.download = download
         switch Self.send(request) {
         case .failure(let error): throw unanswered(error.reason, isInDoubt: isChange && error.isSent)
         case .success(let answer) where answer.isBroken:

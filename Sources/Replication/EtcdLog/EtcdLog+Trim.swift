@@ -90,7 +90,7 @@ extension EtcdLog {
         ).succeeded
     }
 
-    private func compact(at index: UInt64) async throws {
+    func compact(at index: UInt64) async throws(Unanswered) {
         let request = WireCompactionRequest.with { $0.revision = Int64(clamping: index) }
         do throws(Unanswered) {
             _ = try await cluster.ask(.compact, request)

@@ -12,6 +12,7 @@ internal import RaftApply
 /// - `member/<name>`: a member's report.
 /// - `snapshot`: the manifest of the newest snapshot.
 /// - `leader`: the name of the leading member.
+/// - `new`: exists for a moment before a log is created from a store.
 /// - `write-test`: never put; see ``EtcdLog/checkWrites()``.
 struct LogKeys: Sendable {
     private let prefix: String
@@ -30,6 +31,15 @@ struct LogKeys: Sendable {
     var leader: Key { key("leader") }
     /// Named by transactions that only find out whether etcd takes writes.
     var writeTest: Key { key("write-test") }
+    /// Put and deleted to raise etcd's revision.
+    var new: Key { key("new") }
+    /// All keys of the log.
+    var all: KeyRange {
+        let start = Array(prefix.utf8)
+        // No byte of UTF-8 is 0xFF, so the last one can be incremented. etcd takes a zero byte as "no limit".
+        guard let last = start.last else { return KeyRange(start: Key(bytes: [0]), end: Key(bytes: [0])) }
+        return KeyRange(start: Key(bytes: start), end: Key(bytes: start.dropLast() + [last + 1]))
+    }
     /// The keys of all entries.
     var entries: KeyRange { range("log/") }
     /// The keys of all members' reports.

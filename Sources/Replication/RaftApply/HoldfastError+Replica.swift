@@ -6,4 +6,7 @@ extension HoldfastError {
 
     /// Whether the engine has not answered, so that a later call may succeed.
     var isOutage: Bool { code == .logUnavailable || code == .outcomeUnknown }
+
+    /// Whether this replica's disk has no space left; the limit of a queue is another kind of `full`.
+    var isDiskFull: Bool { code == .full && field == "disk" }
 }

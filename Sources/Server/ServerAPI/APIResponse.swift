@@ -1,12 +1,13 @@
 internal import Holdfast
+package import Platform
 package import TextFormats
 
 /// A response of the HTTP API.
 package struct APIResponse: Sendable {
     package enum Body: Sendable {
         case bytes([UInt8])
-        /// A file, which the server sends in pieces.
-        case file(path: String, size: Int)
+        /// An open file, which the server sends in pieces; it may have been deleted meanwhile.
+        case file(File, size: Int)
     }
 
     /// A list ends after the entry with which it reaches this size.
@@ -33,6 +34,14 @@ package struct APIResponse: Sendable {
             text.append(UInt8(ascii: "\n"))
         }
         return Self(status, type: "application/json", text)
+    }
+
+    /// The contents of a file that no longer changes.
+    static func file(at path: String) throws(SystemError) -> Self {
+        let file = try File(regular: path, 0)
+        var response = Self(type: "application/octet-stream", [])
+        response.body = .file(file, size: Int(try file.size()))
+        return response
     }
 
     static func text(_ text: String, _ status: Int = 200) -> Self {

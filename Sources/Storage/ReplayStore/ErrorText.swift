@@ -33,7 +33,7 @@ package struct ErrorText: Sendable, ExpressibleByStringInterpolation, CustomStri
         }
     }
 
-    static let nothingQueued: Self = "\("Nothing of the call was queued", as: .nothingQueued)"
+    package static let nothingQueued: Self = "\("Nothing of the call was queued", as: .nothingQueued)"
 
     package private(set) var parts: [(words: String, meaning: Meaning?)]
 

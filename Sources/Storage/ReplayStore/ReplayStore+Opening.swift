@@ -65,7 +65,7 @@ extension ReplayStore {
                         + "one can read it, but not write to it. Use a newer holdfast."
                 )
             }
-            guard core.superblock.backedUp == nil else { throw .isBackup }
+            guard core.superblock.backedUp == nil else { throw try StoreView.open(core.rows).backupRefusal() }
             try check(core.superblock.mode, isOf: cluster)
         }
         return (core, directory)

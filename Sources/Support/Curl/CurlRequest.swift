@@ -13,6 +13,8 @@ package struct CurlRequest: Sendable {
     package var silenceSecondsMax: UInt64?
     /// The most bytes of a response that the caller needs completely; nil to read only its beginning.
     package var wholeBodyBytesMax: Int?
+    /// Receives the body of a response with status 200 in pieces, and returns false to end the transfer.
+    package var download: (@Sendable ([UInt8]) -> Bool)?
     /// Whether to use a new connection, because libcurl repeats a request if a reused one closes without a response.
     package var needsNewConnection = false
     /// The only certificate authorities to trust, in PEM format; nil for those of the system.

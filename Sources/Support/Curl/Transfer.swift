@@ -23,6 +23,7 @@ private import Platform
 
     private let silenceSecondsMax: UInt64?
     private let wholeBodyBytesMax: Int?
+    private let download: (@Sendable ([UInt8]) -> Bool)?
     /// How many bytes of the request's body were sent, and when that number last grew.
     private var sent = (bytes: Int64(0), nanoseconds: System.monotonicNanoseconds)
     private var headers: OpaquePointer?
@@ -38,6 +39,7 @@ private import Platform
         unsafe self.handle = handle
         self.pool = pool
         (silenceSecondsMax, wholeBodyBytesMax) = (request.silenceSecondsMax, request.wholeBodyBytesMax)
+        download = request.download
         unsafe errorText = .allocate(capacity: Int(CURL_ERROR_SIZE))
         unsafe errorText.initialize(repeating: 0, count: Int(CURL_ERROR_SIZE))
         try describe(request)
@@ -178,6 +180,7 @@ private import Platform
     private func takeBody(_ bytes: [UInt8]) -> Int {
         // A response that is needed completely may take any time, as long as it does not stall.
         if wholeBodyBytesMax != nil { answeredNanoseconds = System.monotonicNanoseconds }
+        if let download, answer.status == 200 { return download(bytes) ? bytes.count : 0 }
         let taken = bytes.prefix((wholeBodyBytesMax ?? Self.bodyBytesMax) - answer.body.count)
         answer.body += taken
         if taken.count < bytes.count { isBodyTooLong = true }

@@ -27,6 +27,11 @@ package enum FileSystem {
         try check("rename", old, unsafe Glibc.rename(old, new))
     }
 
+    /// Creates a hard link, which works only within one file system.
+    package static func link(_ old: String, as new: String) throws(SystemError) {
+        try check("link", old, unsafe Glibc.link(old, new))
+    }
+
     /// Removes a file.
     package static func remove(_ path: String) throws(SystemError) {
         try check("unlink", path, unsafe unlink(path))
@@ -142,10 +147,14 @@ package enum FileSystem {
     }
 
     /// The free space in bytes for ordinary users on the file system of `path`.
-    package static func freeBytes(at path: String) throws(SystemError) -> UInt64 {
+    package static func freeBytes(at path: String) throws(SystemError) -> UInt64 { try space(at: path).free }
+
+    /// The free space and the size of the file system of `path`, in bytes; as in `df`, neither includes root's reserve.
+    package static func space(at path: String) throws(SystemError) -> (free: UInt64, total: UInt64) {
         var status = statvfs()
         try check("statvfs", path, unsafe statvfs(path, &status))
-        return UInt64(status.f_bavail) &* UInt64(status.f_frsize)
+        let (free, used) = (UInt64(status.f_bavail), UInt64(status.f_blocks) &- UInt64(status.f_bfree))
+        return (free &* UInt64(status.f_frsize), (free &+ used) &* UInt64(status.f_frsize))
     }
 
     /// The kind of the file system of `path`, from the magic number in `statfs`.

@@ -14,7 +14,10 @@ import Testing
 struct APITests {
     @Test(
         "the tests in Python pass",
-        arguments: ["test_released", "test_api", "test_local_node", "test_tool_by_url", "test_openapi"]
+        arguments: [
+            "test_released", "test_api", "test_local_node", "test_tool_by_url", "test_openapi", "test_replica_disks",
+            "test_restore",
+        ]
     )
     func python(module: String) async throws {
         let outcome = try await Tool.runBeside(

@@ -2,7 +2,7 @@
 import ArgumentParser
 import ToolOptions
 
-/// The options that make the node a replica.
+/// The options that name a log in etcd, and make the node a replica.
 struct EtcdOptions: ParsableArguments {
     @Option(
         help: "The client addresses of etcd's members, separated by commas. Without it, the node has a local store."
@@ -18,14 +18,6 @@ struct EtcdOptions: ParsableArguments {
     var key: String?
     @Option(help: "The etcd user; the environment variable ETCD_PASSWORD has the password.")
     var user: String?
-    @Option(help: "Publish a snapshot each time that the log has grown by this size.")
-    var snapshotEvery = ByteCount(64 << 20)
-    @Option(help: "A replica that is more bytes behind needs a snapshot.")
-    var retainBytes = ByteCount(256 << 20)
-    @Option(help: "The fewest applied entries that the log keeps.")
-    var retainEntries: UInt64 = 4096
-    @Option(help: "The interval at which the replica syncs, reports and maintains the log; without a unit, in ms.")
-    var maintenance = NumberOrDuration<1>(milliseconds: 1000)
 
     func validate() throws {
         guard etcd == nil, prefix != "holdfast/" || [authority, certificate, key, user].contains(where: { $0 != nil })
@@ -35,5 +27,19 @@ struct EtcdOptions: ParsableArguments {
                 + "local store. The options of the HTTP API begin with --http."
         )
     }
+}
+
+/// The options for the maintenance of a replica and its log.
+struct RetentionOptions: ParsableArguments {
+    @Option(
+        help: "Publish a snapshot when the log has grown by this size, or by that of the last snapshot if it is larger."
+    )
+    var snapshotEvery = ByteCount(64 << 20)
+    @Option(help: "A replica that is more bytes behind needs a snapshot.")
+    var retainBytes = ByteCount(256 << 20)
+    @Option(help: "The fewest applied entries that the log keeps, as far as they fit into 64 MiB.")
+    var retainEntries: UInt64 = 4096
+    @Option(help: "The interval at which the replica syncs, reports and maintains the log; without a unit, in ms.")
+    var maintenance = NumberOrDuration<1>(milliseconds: 1000)
 }
 #endif

@@ -37,6 +37,8 @@ struct HTTPSnapshots: SnapshotTransport {
         }
     }
 
+    func discardSnapshots(of member: String, before index: UInt64) { local.discardSnapshots(of: member, before: index) }
+
     /// Downloads a file; returns nil, or the reason if the download failed.
     private func download(_ url: URL, to path: String) async -> String? {
         let part = path + ".part"

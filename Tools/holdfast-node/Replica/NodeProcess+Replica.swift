@@ -13,7 +13,7 @@ import ToolOptions
 
 extension NodeProcess {
     /// Runs a replica until the task is cancelled.
-    func runReplica(_ endpoints: String, _ options: EtcdOptions) async throws {
+    func runReplica(_ endpoints: String, _ options: EtcdOptions, _ retention: RetentionOptions) async throws {
         // The log, short requests and the state machine share one event loop, so that an append changes no thread.
         let executor = HandedExecutor { [loop] in loop.execute($0) }
         let log: EtcdLog
@@ -32,7 +32,9 @@ extension NodeProcess {
                 cluster: cluster,
                 options: storeOptions
             )
-            try await closing(machine.close) { try await serve(machine, log, options.replica(name, logger, executor)) }
+            try await closing(machine.close) {
+                try await serve(machine, log, retention.replica(name, logger, executor))
+            }
         }
     }
 
@@ -84,7 +86,7 @@ extension NodeProcess {
 }
 
 extension EtcdOptions {
-    fileprivate func configuration(_ endpoints: String) -> EtcdConfiguration {
+    func configuration(_ endpoints: String) -> EtcdConfiguration {
         var configuration = EtcdConfiguration(endpoints: endpoints.split(separator: ",").map(\.trimmingWhitespace))
         configuration.prefix = prefix
         if authority != nil || certificate != nil || key != nil {
@@ -100,7 +102,9 @@ extension EtcdOptions {
         }
         return configuration
     }
+}
 
+extension RetentionOptions {
     fileprivate func replica(_ name: String, _ logger: Logger, _ executor: any TaskExecutor) -> ReplicaOptions {
         var options = ReplicaOptions(name: name)
         options.snapshotEveryBytes = snapshotEvery.bytes

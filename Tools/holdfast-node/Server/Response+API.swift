@@ -1,8 +1,8 @@
 #if Server
-import Foundation
 import HTTPTypes
 import Hummingbird
 import NIOCore
+import Platform
 import ServerAPI
 
 extension Response {
@@ -17,11 +17,11 @@ extension Response {
         switch response.body {
         case .bytes(let bytes):
             body = bytes.isEmpty ? ResponseBody() : ResponseBody(byteBuffer: ByteBuffer(bytes: bytes))
-        case .file(let path, let size):
+        case .file(let file, let size):
             body = ResponseBody(contentLength: size) { writer in
                 // Reading blocks, so leave the event loop.
                 try await withTaskExecutorPreference(globalConcurrentExecutor) {
-                    try await Self.send(URL(fileURLWithPath: path), size, to: &writer)
+                    try await Self.send(file, size, to: &writer)
                 }
             }
         }
@@ -30,14 +30,12 @@ extension Response {
 
     /// Streams a file in chunks with backpressure, so that memory use is bounded.
     @concurrent private static func send(
-        _ path: URL,
+        _ file: File,
         _ count: Int,
         to writer: inout any ResponseBodyWriter
     ) async throws {
-        let file = try FileHandle(forReadingFrom: path)
-        defer { try? file.close() }
         var left = count
-        while left > 0, let piece = try file.read(upToCount: min(left, pieceBytes)), !piece.isEmpty {
+        while left > 0, case let piece = try file.read(atMost: min(left, pieceBytes)), !piece.isEmpty {
             left -= piece.count
             try await writer.write(ByteBuffer(bytes: piece))
         }

@@ -19,8 +19,11 @@ struct Backup: ParsableCommand, Interruptible {
             restore' creates a store from it. A copy made with 'cp -a' is not verified, and has the same identity as the \
             store: never let services use both.
 
-            Example:
+            With a URL, the node writes the copy to its own disk first, and the tool needs space for it twice.
+
+            Examples:
               holdfast backup ./store --to /backups/store-2026-11-23
+              holdfast backup https://node.example:7001 --to /backups/store-2026-11-23
             """
     )
 
@@ -33,13 +36,33 @@ struct Backup: ParsableCommand, Interruptible {
         Interruption.leftIncomplete(to)
     }
 
+    func validate() throws {
+        guard !RemoteNode.isURL(to) else { throw ValidationError("--to needs a directory, not a URL.") }
+    }
+
     func run() throws {
+        guard !RemoteNode.isURL(argument.given) else { return try download() }
         let staleness = argument.waitForReplica(milliseconds: 30_000)
+        try copy(argument.store)
+        try staleness?.throwIfTemporary("The backup")
+    }
+
+    /// Downloads the node's backup beside the destination, and then copies it like any other, which verifies it.
+    private func download() throws {
+        try checkNewDirectory(to)
+        let scratch = FileSystem.parent(of: to) + "/holdfast-download-\(UInt32.random(in: 0...(.max)))"
+        try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
+        defer { try? FileSystem.removeTree(scratch) }
+        try RemoteNode(argument.given).downloadBackup(to: scratch + "/" + DataFile.name)
+        try copy(scratch)
+    }
+
+    private func copy(_ store: String) throws {
         // Open the source first, so that a missing store creates no directory.
-        let reader = try StoreReader.open(argument.store)
+        let reader = try StoreReader.open(store)
         try checkNewDirectory(to)
         let identity = try reader.superblock().store
-        if try DirectoryLock.user(of: argument.store) != nil {
+        if try DirectoryLock.user(of: store) != nil {
             talk(
                 "The store is in use: a read transaction stays open until the copy is written, so the store's file "
                     + "can grow."
@@ -47,7 +70,7 @@ struct Backup: ParsableCommand, Interruptible {
         }
         let now = Timestamp(milliseconds: System.wallMilliseconds)
         let report = try showingProgress { (note) throws(HoldfastError) in
-            try StoreBackup.make(of: argument.store, at: to, time: now, progress: note)
+            try StoreBackup.make(of: store, at: to, time: now, progress: note)
         }
         try format.forObject.print([
             Field("backup", to), Field("storeUUID", identity.description, as: "of store"),
@@ -55,7 +78,6 @@ struct Backup: ParsableCommand, Interruptible {
             Field(text: "file size", "\(bytesText(report.before)) -> \(bytesText(report.after))"),
             Field("verified", true, "synced, and every checksum, position, counter and chain is correct"),
         ])
-        try staleness?.throwIfTemporary("The backup")
     }
 }
 

@@ -13,6 +13,8 @@ struct Restore: ParsableCommand, Interruptible {
             later are queued again. A store with a write-ahead log marks no region: it continues from the most \
             advanced database instead. The backup is not changed. Without --yes, only the plan is printed.
 
+            The backup of a replica also becomes a local store. To start replicas from a backup, use 'holdfast-node restore'.
+
             After the backup, the original store can have given the lead to another region. Its epoch is then greater \
             than that of the backup, and the receivers refuse the new store. So give the greatest epoch that any region \
             or receiver has seen with --epoch: the new store begins above it.

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import StoreTools
 
 struct Upgrade: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -21,9 +22,9 @@ struct Upgrade: ParsableCommand {
     @OptionGroup var format: FormatOption
 
     func run() throws {
-        let superblock = try ClosedStore(argument.store, otherwise: ", or see the store's format with 'holdfast info'.")
-            .reader.superblock()
-        guard superblock.backedUp == nil else { throw HoldfastError.isBackup.at(argument.store) }
+        let closed = try ClosedStore(argument.store, otherwise: ", or see the store's format with 'holdfast info'.")
+        try closed.reader.checkNoBackup()
+        let superblock = try closed.reader.superblock()
         let (version, newest) = (UInt64(superblock.version), UInt64(Superblock.currentVersion))
         try format.forObject.print([
             Field("store", argument.store),

@@ -16,7 +16,7 @@ public struct DirectoryTransport: SnapshotTransport {
     /// Creates a transport over a directory, which is created with the first snapshot.
     public init(path: String) { self.path = path }
 
-    /// Copies the snapshot into the directory, under a name made of the member and the index.
+    /// Links or copies the snapshot into the directory, under a name made of the member and the index.
     public func offer(_ path: String, _ manifest: SnapshotManifest) async throws(HoldfastError) -> SnapshotManifest {
         if !FileSystem.exists(self.path) {
             try system { () throws(SystemError) in try FileSystem.makeDirectory(self.path) }
@@ -25,12 +25,12 @@ public struct DirectoryTransport: SnapshotTransport {
         let place = self.path + "/" + name
         let scratch = place + ".new"
         if FileSystem.exists(scratch) { try system { () throws(SystemError) in try FileSystem.remove(scratch) } }
-        try StoreSnapshot.copy(path, to: scratch)
+        try StoreSnapshot.link(path, to: scratch)
         try system { () throws(SystemError) in
             try FileSystem.rename(scratch, to: place)
             try FileSystem.syncDirectory(self.path)
         }
-        removeOlder(of: manifest.member)
+        remove(names(of: manifest.member).dropLast(Self.kept))
         var offered = manifest
         offered.location = name
         return offered
@@ -54,17 +54,27 @@ public struct DirectoryTransport: SnapshotTransport {
         }
     }
 
+    /// Deletes the member's snapshots with a lower index.
+    public func discardSnapshots(of member: String, before index: UInt64) {
+        remove(names(of: member).prefix { $0 < Self.name(member, index) })
+    }
+
     private static func name(_ member: String, _ index: UInt64) -> String {
         let digits = String(index)
         return member + "-" + String(repeating: "0", count: 20 - digits.count) + digits + suffix
     }
 
-    private func removeOlder(of member: String) {
-        guard let names = try? FileSystem.names(in: path) else { return }
+    /// The files of a member's snapshots, oldest first.
+    private func names(of member: String) -> [String] {
         // Only the length tells the files of the member "eu" from those of "eu-west".
         let length = Self.name(member, 0).utf8.count
-        let own = names.filter { $0.hasPrefix(member + "-") && $0.hasSuffix(Self.suffix) && $0.utf8.count == length }
-        // If a file cannot be removed, the next offer tries again.
-        for name in own.sorted().dropLast(Self.kept) { try? FileSystem.remove(path + "/" + name) }
+        let all = (try? FileSystem.names(in: path)) ?? []
+        return all.filter { $0.hasPrefix(member + "-") && $0.hasSuffix(Self.suffix) && $0.utf8.count == length }
+            .sorted()
+    }
+
+    private func remove(_ names: ArraySlice<String>) {
+        // If a file cannot be removed, the next call tries again.
+        for name in names { try? FileSystem.remove(path + "/" + name) }
     }
 }

@@ -87,6 +87,8 @@ public struct MemberReport: Sendable, Hashable, Codable {
     public var missingSnapshot: UInt64?
     /// The newest version of the commands that its program knows; nil for a program that does not report it.
     public var version: UInt32?
+    /// The space on its disk; nil for a program that does not report it.
+    public var space: ReplicaSpace?
 
     /// Creates a report.
     public init(

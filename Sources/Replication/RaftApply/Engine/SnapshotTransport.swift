@@ -23,4 +23,14 @@ public protocol SnapshotTransport: Sendable {
     ///   - path: The file to write, which must not exist.
     /// - Throws: `HoldfastError`; then ignore what is at `path`.
     func fetch(_ manifest: SnapshotManifest, to path: String) async throws(HoldfastError)
+
+    /// Deletes the snapshots of one member that are older than the newest published one, since nobody fetches them.
+    ///
+    /// Each member calls this regularly with its own name. By default, it does nothing.
+    func discardSnapshots(of member: String, before index: UInt64) async
+}
+
+extension SnapshotTransport {
+    /// Keeps all snapshots.
+    public func discardSnapshots(of member: String, before index: UInt64) async {}
 }

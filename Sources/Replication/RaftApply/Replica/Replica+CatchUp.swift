@@ -2,6 +2,7 @@ internal import Holdfast
 private import Logging
 internal import Platform
 internal import ReplayStore
+private import StoreTools
 
 // A replica that is far behind the log takes a snapshot. It proposes nothing until it has caught up.
 
@@ -78,18 +79,24 @@ extension Replica {
         let scratch = try stateMachine.directory.makeScratch("fetched")
         defer { try? FileSystem.removeTree(scratch) }
         try await transport.fetch(manifest, to: scratch + "/snapshot")
+        guard (try? await storeChanges.take()) != nil else { return }
+        defer { storeChanges.give() }
         do throws(HoldfastError) {
-            try await stateMachine.installSnapshot(from: scratch + "/snapshot", manifest)
+            _ = try await stateMachine.install(manifest) { (copy) throws(HoldfastError) in
+                // The fetched file is not needed afterwards, and the disk may have no room for a copy.
+                try StoreSnapshot.move(scratch + "/snapshot", to: copy)
+            }
         } catch {
             // The fetched file is invalid, and the state is unchanged. Try again: the next file may be valid.
             guard error.code == .damaged else { throw error }
             throw HoldfastError(code: .logUnavailable, message: error.message)
         }
         missing.withLock { $0 = nil }
+        endWaitingForSpace()
         hasNewState()
     }
 
-    /// Tells the callers that a snapshot has replaced the state.
+    /// Tells the callers that the state has advanced without delivering outcomes, as by a snapshot.
     func hasNewState() {
         clock.applied(stateMachine.time)
         // Callers may wait for commands that the snapshot includes. They propose them again and get the stored

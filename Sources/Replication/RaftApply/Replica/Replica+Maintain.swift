@@ -1,20 +1,35 @@
-private import Glibc
 internal import Holdfast
 private import Logging
 internal import Platform
 internal import RegionFailover
-package import ReplayStore
+internal import ReplayStore
 
 extension Replica {
-    /// Syncs the store, reports to the other members, and compares digests, until the task is cancelled.
+    /// What the maintenance remembers from one round to the next.
+    private struct Rounds {
+        var number = 0
+        /// The last index whose effects are on the disk.
+        var synced: UInt64
+        var compaction = CompactionTrigger()
+        let fullDisk = Seldom()
+    }
+
+    /// A member limits appends until it has sent no report for this time, or for three rounds if that is longer.
+    private static let silenceMilliseconds: Int64 = 10_000
+    /// Old snapshots are deleted only in every fifth round, which saves reads of the log.
+    private static let roundsPerDiscard = 5
+
+    /// Syncs the store, reports to the other members, compares digests and frees space, until the task is cancelled.
     func maintain() async -> HoldfastError? {
+        var rounds = Rounds(synced: stateMachine.applied.index)
         while !Task.isCancelled {
+            let store = stateMachine.store
             do throws(HoldfastError) {
-                let digests = try await stateMachine.storedDigests()
-                try await tellOthers(digests)
-                try await compareDigests(digests)
+                try await maintain(&rounds)
             } catch {
-                guard error.isOutage else { return stateMachine.stop(error) }
+                // The installation of a snapshot closes the store that it replaces.
+                let isReplaced = error.code == .closed && store !== stateMachine.store
+                guard error.isOutage || isReplaced else { return stateMachine.stop(error) }
             }
             // Throws only if the task is cancelled, which ends the loop.
             try? await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)
@@ -22,8 +37,48 @@ extension Replica {
         return nil
     }
 
-    private func tellOthers(_ digests: [UInt64: String]) async throws(HoldfastError) {
-        let synced = try await stateMachine.sync()
+    private func maintain(_ rounds: inout Rounds) async throws(HoldfastError) {
+        let digests = try await stateMachine.storedDigests()
+        do throws(HoldfastError) {
+            rounds.synced = try await stateMachine.sync()
+        } catch {
+            // The log keeps the entries after the reported index, so they can stay in memory until there is space.
+            guard error.isDiskFull, case .log = source else { throw error }
+            if rounds.fullDisk.turn() != nil {
+                options.logger.error(
+                    "The disk is full, so the store cannot be synced",
+                    metadata: ["holdfast.error": "\(error)"]
+                )
+            }
+        }
+        let pages = try await stateMachine.store.pageBytes()
+        let space = space(liveBytes: pages.live)
+        // The log or the engine may be unreachable for long, and a compaction needs neither.
+        if case .log = source,
+            rounds.compaction.isDue(liveBytes: pages.live, freePageBytes: pages.free, diskFreeBytes: space?.freeBytes)
+        {
+            await compact(&rounds.compaction)
+        } else {
+            wantsCompaction.withLock { $0 = false }
+        }
+        try await report(rounds.synced, digests, space)
+        let members = try await engine.members()
+        let (now, silence) = (
+            clock.source.elapsedMilliseconds, max(Self.silenceMilliseconds, 3 * options.maintenanceMilliseconds)
+        )
+        admission.withLock { $0.update(members, now: now, silence: silence) }
+        try compareDigests(digests, members)
+        rounds.number += 1
+        if case .log(let log, let transport?) = source, rounds.number % Self.roundsPerDiscard == 0,
+            let newest = try await log.newestSnapshot()
+        {
+            await transport.discardSnapshots(of: options.name, before: newest.index)
+        }
+    }
+
+    private func report(_ synced: UInt64, _ digests: [UInt64: String], _ space: ReplicaSpace?)
+        async throws(HoldfastError)
+    {
         let newest = digests.max { $0.key < $1.key }
         var report = MemberReport(
             member: options.name,
@@ -33,7 +88,7 @@ extension Replica {
             at: clock.now.time.milliseconds,
             missingSnapshot: missingSnapshot
         )
-        report.version = FailoverCommand.versionMax
+        (report.version, report.space) = (FailoverCommand.versionMax, space)
         try await engine.report(report)
         reportedAt.withLock { $0 = clock.source.elapsedMilliseconds }
     }
@@ -41,8 +96,7 @@ extension Replica {
     /// Throws `digestMismatch` if a majority of the members has another state, or if no state can have a majority.
     ///
     /// Members that have not reached the digest's index yet have no vote.
-    private func compareDigests(_ own: [UInt64: String]) async throws(HoldfastError) {
-        let members = try await engine.members()
+    private func compareDigests(_ own: [UInt64: String], _ members: [MemberReport]) throws(HoldfastError) {
         for (index, digest) in own.sorted(by: { $0.key > $1.key }) {
             let votes = members.filter { $0.digestIndex == index && $0.member != options.name }.map(\.digest) + [digest]
             guard votes.count > 1, Set(votes).count > 1 else { continue }
@@ -77,7 +131,7 @@ extension Replica {
                 end.withLock { $0 = 0 }
             }
             // Without the current state, a replica cannot do the leader's work.
-            guard isUpToDate else {
+            guard isUpToDate, (try? checkFitToLead()) != nil else {
                 await wait.pause(clock.source)
                 continue
             }
@@ -87,6 +141,8 @@ extension Replica {
                     try await session.takeOver()
                     self.begin(session)
                     defer { self.endLeadership() }
+                    // A compaction may have begun during the campaign. One that begins from here on sees the leadership.
+                    try self.checkFitToLead()
                     try await withThrowingTaskGroup { group in
                         group.addTask { try await self.lookAfter(session) }
                         if let whileLeading = self.whileLeading { group.addTask { try await whileLeading(self) } }
@@ -110,6 +166,14 @@ extension Replica {
         return nil
     }
 
+    private func checkFitToLead() throws(HoldfastError) {
+        guard missingSnapshot != nil || isWaitingForSpace || wantsCompaction.withLock({ $0 }) else { return }
+        throw HoldfastError(
+            code: .notLeader,
+            message: "This replica waits for a snapshot or for space, or compacts its store."
+        )
+    }
+
     private func begin(_ session: ReplicaSession) {
         leading.withLock { $0 = session }
         options.logger.info("This replica leads", metadata: ["holdfast.member": "\(options.name)"])
@@ -118,176 +182,22 @@ extension Replica {
     private func endLeadership() {
         leading.withLock { $0 = nil }
         // Another member trims from now on, so this member's last failure does not matter.
-        trimming.withLock { $0 = Trimming() }
+        trimming.withLock { $0 = RetryState() }
         options.logger.info("This replica does not lead any more", metadata: ["holdfast.member": "\(options.name)"])
     }
 
     private func lookAfter(_ session: ReplicaSession) async throws {
         var digestAt = stateMachine.applied.index
-        var wanted = WantedSnapshot()
+        var snapshots = SnapshotAttempts()
         while !Task.isCancelled {
             if let failure = stateMachine.failure { throw failure }
-            guard missingSnapshot == nil else {
-                throw HoldfastError(code: .notLeader, message: "This replica waits for a snapshot, and leads no more.")
-            }
+            try checkFitToLead()
             guard !session.isOver else { throw HoldfastError(code: .notLeader, message: "Another member has led.") }
             if stateMachine.applied.index >= digestAt + ReplicationLimits.digestInterval {
                 digestAt = try await session.checkDigest()
             }
-            if case .log(let log, let transport) = source {
-                let members = try await log.members()
-                if let transport, try await isSnapshotDue(log, members, &wanted) {
-                    // Only a snapshot with a higher index replaces the published one. In a quiet log, this entry raises
-                    // the index.
-                    if wanted.index == stateMachine.applied.index { _ = try await session.checkDigest() }
-                    try await publishSnapshot(through: transport)
-                    growth.withLock { $0.snapshotTaken() }
-                }
-                try await trimWhereDue(log, members, hasTransport: transport != nil)
-            }
+            if case .log(let log, let transport) = source { try await maintain(log, transport, session, &snapshots) }
             try await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)
         }
-    }
-
-    /// Whether the log has grown enough since the last snapshot, or a member cannot get the newest one.
-    ///
-    /// A snapshot can be lost, for example with the disk that it was on.
-    private func isSnapshotDue(
-        _ log: any ReplicatedLog,
-        _ members: [MemberReport],
-        _ wanted: inout WantedSnapshot
-    ) async throws(HoldfastError) -> Bool {
-        if growth.withLock({ $0.sinceSnapshot }) >= options.snapshotEveryBytes { return true }
-        guard let missing = members.compactMap(\.missingSnapshot).max(), missing <= stateMachine.applied.index,
-            missing == (try await log.newestSnapshot()?.index ?? 0)
-        else { return false }
-        return wanted.isMissed(missing)
-    }
-
-    /// Writes a snapshot, offers it to the other members, and publishes its manifest.
-    package func publishSnapshot(through transport: any SnapshotTransport) async throws(HoldfastError) {
-        let scratch = try stateMachine.directory.makeScratch("offered-\(UInt64.random(in: 0...(.max)))")
-        defer { try? FileSystem.removeTree(scratch) }
-        var manifest = try await stateMachine.writeSnapshot(to: scratch + "/snapshot")
-        manifest.member = options.name
-        manifest = try await transport.offer(scratch + "/snapshot", manifest)
-        try await log.publish(manifest)
-        options.logger.info("A snapshot was published", metadata: ["holdfast.index": "\(manifest.index)"])
-    }
-
-    /// Trims the log if a trim is due, and records a failure.
-    ///
-    /// A failure only makes the log grow. So this member goes on leading, and tries again after 10 s.
-    private func trimWhereDue(
-        _ log: any ReplicatedLog,
-        _ members: [MemberReport],
-        hasTransport: Bool
-    ) async throws(HoldfastError) {
-        let now = clock.source.elapsedMilliseconds
-        guard trimming.withLock({ $0.isDue(at: now) }) else { return }
-        do throws(HoldfastError) {
-            try await trim(log, members, hasTransport: hasTransport)
-            trimming.withLock { $0 = Trimming() }
-        } catch {
-            guard error.isOutage else { throw error }
-            guard trimming.withLock({ $0.failed(error, at: now) }) else { return }
-            options.logger.warning(
-                "The log cannot be trimmed, and grows; it is tried again",
-                metadata: ["holdfast.error": "\(error)"]
-            )
-        }
-    }
-
-    /// Trims the entries that every member has on disk; a member that is far behind must take the newest snapshot.
-    private func trim(
-        _ log: any ReplicatedLog,
-        _ members: [MemberReport],
-        hasTransport: Bool
-    ) async throws(HoldfastError) {
-        guard let slowest = members.map(\.syncedIndex).min() else { return }
-        var through = slowest
-        if hasTransport {
-            let cut = growth.withLock { $0.index(atMost: options.logRetainedBytes) }
-            // Keep all entries after the newest snapshot: an empty replica takes the snapshot, and then reads them.
-            through = min(max(slowest, cut ?? 0), try await log.newestSnapshot()?.index ?? 0)
-        }
-        let kept = options.logRetainedEntries
-        guard let entry = growth.withLock({ $0.index(keeping: kept) }) else { return }
-        through = min(through, entry)
-        guard through > growth.withLock({ $0.trimmedThrough }) else { return }
-        try await log.trim(through: through)
-        growth.withLock { $0.trimmed(through: through) }
-    }
-}
-
-/// How the last trim of the log ended.
-struct Trimming: Sendable {
-    private static let pauseMilliseconds: Int64 = 10_000
-    /// Why the last trim failed; nil if it did not.
-    private(set) var failure: HoldfastError?
-    private var failedAt: Int64 = 0
-
-    func isDue(at elapsed: Int64) -> Bool { failure == nil || elapsed - failedAt >= Self.pauseMilliseconds }
-
-    /// Records a failure; returns true for the first one since the last successful trim.
-    mutating func failed(_ error: HoldfastError, at elapsed: Int64) -> Bool {
-        defer { (failure, failedAt) = (error, elapsed) }
-        return failure == nil
-    }
-}
-
-/// Counts for how many rounds a member could not get the newest snapshot.
-private struct WantedSnapshot {
-    /// The snapshot's index.
-    private(set) var index: UInt64?
-    private var rounds = 0
-
-    /// After how many rounds another snapshot is made; before that, the cause may be a short failure of the network.
-    private static let roundsMax = 10
-
-    mutating func isMissed(_ index: UInt64) -> Bool {
-        rounds = self.index == index ? rounds + 1 : 1
-        self.index = index
-        return rounds >= Self.roundsMax
-    }
-}
-
-/// How the log has grown since this replica started: the indices of its entries, and their sizes.
-struct LogGrowth: Sendable {
-    /// The entries that were not trimmed, each with the total of bytes up to and including it.
-    private var entries: [(index: UInt64, bytes: UInt64)] = []
-    private var bytes: UInt64 = 0
-    private var bytesAtSnapshot: UInt64 = 0
-    private(set) var trimmedThrough: UInt64 = 0
-
-    /// The bytes that were added since this replica last published a snapshot.
-    var sinceSnapshot: UInt64 { bytes - bytesAtSnapshot }
-
-    mutating func add(_ new: [LogEntry]) {
-        for entry in new where entry.index > entries.last?.index ?? 0 {
-            bytes += UInt64(entry.command.count)
-            entries.append((entry.index, bytes))
-        }
-    }
-
-    mutating func snapshotTaken() { bytesAtSnapshot = bytes }
-
-    mutating func trimmed(through index: UInt64) {
-        trimmedThrough = index
-        entries.removeAll { $0.index <= index }
-    }
-
-    /// The index up to which the log can be trimmed if its newest `kept` bytes must stay; nil if it has no more than
-    /// that.
-    func index(atMost kept: UInt64) -> UInt64? {
-        guard bytes > kept else { return nil }
-        return entries.last { $0.bytes < bytes - kept }?.index
-    }
-
-    /// The index up to which the log can be trimmed if its newest `kept` entries must stay; nil if it has no more than
-    /// that.
-    func index(keeping kept: UInt64) -> UInt64? {
-        guard UInt64(entries.count) > kept else { return nil }
-        return entries[entries.count - 1 - Int(kept)].index
     }
 }

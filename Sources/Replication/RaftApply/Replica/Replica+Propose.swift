@@ -53,6 +53,8 @@ package final class ReplicaSession: Sendable {
 
     /// Executes a command on every replica, and returns its outcome; throws if the command was refused.
     package func execute(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
+        let admitted = try replica.admit(command)
+        defer { if admitted > 0 { replica.admission.withLock { $0.release(admitted) } } }
         let outcome = try await run { (id, respondedBelow) async throws(HoldfastError) in
             try await replica.propose(command, as: id, respondedBelow: respondedBelow, while: leadership).outcome
         }
@@ -133,7 +135,7 @@ extension Replica {
     ///   - leadership: If given, the command is proposed only while this leadership is held.
     /// - Returns: The outcome, and an index at which the command had been applied.
     /// - Throws: `HoldfastError`, with `sessionExpired`, `overloaded`, `partMissing`, `outcomeUnknown`,
-    ///   `logUnavailable`, `notLeader`, `tooLarge` or the reason why the replica has stopped.
+    ///   `logUnavailable`, `notLeader`, `tooLarge`, `full`, or the reason why the replica had stopped before the call.
     package func propose(
         _ command: FailoverCommand,
         as id: ProposalID,
@@ -162,6 +164,7 @@ extension Replica {
         _ leadership: Leadership?
     ) async throws(HoldfastError) -> (outcome: FailoverOutcome, index: UInt64) {
         if let failure = stateMachine.failure { throw failure }
+        try checkNotWaitingForSpace()
         guard payload.count <= Self.payloadBytesMax else {
             throw HoldfastError(
                 code: .tooLarge,
@@ -192,9 +195,11 @@ extension Replica {
                 return try await attempt(kind, parts, id, respondedBelow, leadership, since: started)
             } catch {
                 mayBeThere = mayBeThere || error.code == .outcomeUnknown
-                guard error.isOutage || error.code == .partMissing else { throw error }
+                // These are outcomes from the log, so they also cover the earlier attempts.
+                guard error.code != .sessionExpired, error.code != .overloaded else { throw error }
+                let isRetried = (error.isOutage || error.code == .partMissing) && stateMachine.failure == nil
                 let left = options.proposalMilliseconds - (clock.source.elapsedMilliseconds - started)
-                guard left > 0, !Task.isCancelled else {
+                guard isRetried, left > 0, !Task.isCancelled else {
                     guard mayBeThere, error.code != .outcomeUnknown else { throw error }
                     throw Self.unknown(id, error.message)
                 }
@@ -247,16 +252,21 @@ extension Replica {
             index = try await engine.propose(envelope.encoded(), as: envelope.id, while: leadership)
         }
         // If the replica got the command with a snapshot, only the state has its outcome.
-        if stateMachine.applied.index >= index, !proposals.hasOutcome(of: last),
-            let outcome = try await stateMachine.outcome(of: last, at: index)
-        {
-            return (try read(outcome, of: id), index)
+        if stateMachine.applied.index >= index, !proposals.hasOutcome(of: last) {
+            let stored: ProposalOutcome?
+            do throws(HoldfastError) { stored = try await stateMachine.outcome(of: last, at: index) } catch {
+                throw Self.unknown(id, "this replica cannot read the outcome (\(error.code)).")
+            }
+            if let stored { return (try read(stored, of: id), index) }
         }
         switch await proposals.wait(for: last, until: started + options.proposalMilliseconds, clock.source) {
         case .outcome(let outcome): return (try read(outcome, of: id), index)
-        case .again: throw Self.unknown(id, "this replica has taken a snapshot meanwhile.")
+        case .again: throw Self.unknown(id, "this replica has taken a snapshot meanwhile, or waits for disk space.")
         case .ended(let failure):
-            throw failure ?? Self.unknown(id, "this replica has ended.")
+            // The command is in the log, so the other replicas execute it. The failure's own message may deny that.
+            var unknown = Self.unknown(id, "this replica has \(failure.map { "stopped (\($0.code))" } ?? "ended").")
+            unknown.cause = failure?.code
+            throw unknown
         case .timeout: throw Self.unknown(id, "this replica has not applied index \(index) in time.")
         }
     }

@@ -15,7 +15,7 @@ extension Replica {
     /// Waits until a read of this replica is as recent as requested.
     ///
     /// - Returns: An index that this replica has applied.
-    /// - Throws: `HoldfastError`, with `logUnavailable`, `cancelled`, or the reason why the replica has stopped.
+    /// - Throws: `HoldfastError`, with `logUnavailable`, `cancelled`, `full`, or the reason why the replica has stopped.
     @discardableResult
     public func wait(for consistency: ReadConsistency) async throws(HoldfastError) -> UInt64 {
         let index: UInt64
@@ -26,6 +26,7 @@ extension Replica {
         case .index(let wanted): index = wanted
         case .linearizable: index = try await engine.barrier()
         }
+        if index > stateMachine.applied.index { try checkNotWaitingForSpace() }
         guard await applied.wait(for: index) else {
             if let failure = stateMachine.failure { throw failure }
             throw HoldfastError(

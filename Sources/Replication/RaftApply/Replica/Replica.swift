@@ -21,8 +21,9 @@ public struct ReplicaOptions: Sendable {
     public var maintenanceMilliseconds: Int64 = 1000
     /// By how many bytes the log must grow before the leader publishes another snapshot; 64 MiB by default.
     ///
-    /// With a transport for snapshots, the log is never trimmed beyond the newest snapshot. So it keeps about this many
-    /// bytes.
+    /// For a larger store, the interval is the size of the last snapshot. If that exceeds the sum of this option and
+    /// ``logRetainedBytes``, the log is trimmed as soon as two members have its entries on disk, and a snapshot is
+    /// published only when a member needs one.
     public var snapshotEveryBytes: UInt64 = 64 << 20
     /// How many bytes the log keeps for members that are behind; 256 MiB by default.
     ///
@@ -30,6 +31,8 @@ public struct ReplicaOptions: Sendable {
     public var logRetainedBytes: UInt64 = 256 << 20
     /// How many applied entries are kept in the log at least, for members that were away for a moment; 4,096 by
     /// default.
+    ///
+    /// Of large entries, only as many as fit into 64 MiB are kept.
     public var logRetainedEntries: UInt64 = 4096
     /// The executor of the tasks that apply entries; nil, the default, for the global one.
     ///
@@ -75,7 +78,13 @@ public final class Replica: Sendable {
     /// When this member last heard from each region, by its own clock.
     let heard = Lock<[RegionID: Int64]>([:])
     let leading = Lock<ReplicaSession?>(nil)
-    let trimming = Lock(Trimming())
+    let trimming = Lock(RetryState())
+    let admission = Lock(SpaceAdmission())
+    let waitsForSpace = Lock(false)
+    /// Whether a compaction is due or running, during which this member must not lead.
+    let wantsCompaction = Lock(false)
+    /// Held while entries are applied, and while another store replaces the current one.
+    let storeChanges = Slots(1)
     let replaced = Lock<UInt64>(0)
     /// The identities for new writes; nil until the first of them.
     let numbers = Lock<ReplicaNumbers?>(nil)
@@ -172,7 +181,8 @@ public final class Replica: Sendable {
     /// On return, everything that was applied is on disk. Only one call may run at a time.
     ///
     /// - Throws: `HoldfastError`, with the reason why the replica has stopped: `logWentBack`, `logConflict`,
-    ///   `unknownCommand`, `digestMismatch`, `needsSnapshot`, `full`, `ioFailed`, `poisoned` or `closed`.
+    ///   `unknownCommand`, `digestMismatch`, `needsSnapshot`, `full`, `ioFailed`, `poisoned` or `closed`. A replica
+    ///   that reads a ``ReplicatedLog`` does not stop for a full disk: it waits for space.
     public func run() async throws {
         let failure = await withTaskGroup(of: HoldfastError?.self) { group in
             group.addTask {
@@ -233,8 +243,13 @@ extension Replica {
                 }
                 wait = Backoff()
             } catch {
-                guard error.isOutage else { return stateMachine.stop(error) }
-                if outage.turn() != nil {
+                if error.isDiskFull, stateMachine.failure == nil {
+                    beginWaitingForSpace(error)
+                    // The outcomes of the entries before the one that did not fit are only in the store.
+                    hasNewState()
+                } else if !error.isOutage {
+                    return stateMachine.stop(error)
+                } else if outage.turn() != nil {
                     options.logger.warning("The log cannot be reached", metadata: ["holdfast.error": "\(error)"])
                 }
                 await wait.pause(clock.source)
@@ -291,7 +306,7 @@ extension Replica {
                 )
             }
             // `apply` throws if this is not the command that was applied.
-            _ = try await stateMachine.apply([entry])
+            _ = try await storeChanges.with { try await stateMachine.apply([entry]) }
             return
         }
     }
@@ -304,8 +319,12 @@ extension Replica {
             if let failure = stateMachine.failure { throw failure }
             switch delivery {
             case .entries(let entries):
-                try await take(entries)
-                growth.withLock { $0.add(entries) }
+                // On a full disk, an acknowledgement must not fail with the append after it, for which it can make room.
+                for batch in isWaitingForSpace ? entries.map({ [$0] }) : [entries] {
+                    try await storeChanges.with { try await take(batch) }
+                    growth.withLock { $0.add(batch) }
+                }
+                endWaitingForSpace()
             case .compacted(let index): return index
             }
         }
@@ -327,7 +346,8 @@ extension Replica {
 
     /// Applies entries, and delivers the outcomes of this process's proposals.
     func take(_ entries: [LogEntry]) async throws(HoldfastError) {
-        let results = try await stateMachine.apply(entries)
+        let canRetry = if case .log = source { true } else { false }
+        let results = try await stateMachine.apply(entries, survivesFullDisk: canRetry)
         clock.applied(stateMachine.time)
         for result in results { proposals.resolve(result) }
         applied.reach(stateMachine.applied.index)

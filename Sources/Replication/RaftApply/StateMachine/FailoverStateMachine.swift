@@ -5,6 +5,7 @@ internal import Platform
 public import RegionFailover
 internal import ReplayFormat
 public import ReplayStore
+private import StoreTools
 
 /// The failover controller as a replicated state machine, which only the log can change.
 ///
@@ -41,8 +42,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
     /// Opens the replica in the directory at `path`, or creates an empty one there.
     ///
-    /// If the replica is marked as needing a snapshot, its store is set aside in the directory, and the replica starts
-    /// empty.
+    /// If the replica is marked as needing a snapshot, or if its store is damaged, that store is set aside in the
+    /// directory, and the replica starts empty.
     ///
     /// - Parameters:
     ///   - path: The replica's directory; its parent must exist.
@@ -66,7 +67,13 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         }
         let opened: Opened
         if let name = try directory.current() {
-            opened = try await Self.open(directory, name, .existing, cluster, options)
+            do throws(HoldfastError) {
+                opened = try await Self.open(directory, name, .existing, cluster, options)
+            } catch {
+                guard error.code == .damaged else { throw error }
+                try directory.markNeedsSnapshot("Its store is damaged: \(error)")
+                return try await open(at: path, cluster: cluster, options: options)
+            }
         } else {
             let name = try directory.nextName()
             let id = Self.storeID(of: cluster)
@@ -80,7 +87,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
     /// The identity of the store: the same on every replica of a log, so that blocks, batches and sync points are valid
     /// on each.
-    private static func storeID(of cluster: [UInt8]) -> StoreID {
+    static func storeID(of cluster: [UInt8]) -> StoreID {
         let hash = XXH3.hash128((Array("holdfast replica ".utf8) + cluster).span)
         return StoreID(high: hash.high, low: hash.low)
     }
@@ -92,27 +99,33 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         _ cluster: [UInt8],
         _ options: StoreOptions
     ) async throws(HoldfastError) -> Opened {
-        let (store, state) = try await ReplayStore.open(
-            directory.store(name),
-            opening,
-            replicaOf: cluster,
-            options: options
-        ) { (transaction) throws(HoldfastError) in
-            ReplicaHolder(try ReplicaState(transaction))
-        }
+        let path = directory.store(name)
         // Compactions and backups keep the identity. A load, a restore or a recovery gives the store a new one, because
         // its state may differ from that of the log.
-        guard store.storeID == storeID(of: cluster) else {
-            await store.close()
+        func foreignStore() throws(HoldfastError) -> HoldfastError {
             let error = HoldfastError(
                 code: .needsSnapshot,
                 message:
-                    "The store in '\(directory.store(name))' was made by a load, a restore or a recovery, so its state "
-                    + "may differ from that of the log. Nothing was changed. Start the replica again: it sets this "
-                    + "store aside, and takes a snapshot of another member, or reads the whole log."
+                    "The store in '\(path)' was made by a load, a restore or a recovery, so its state may differ from "
+                    + "that of the log. Nothing was changed. Start the replica again: it sets this store aside, and "
+                    + "takes a snapshot of another member, or reads the whole log."
             )
             try directory.markNeedsSnapshot("\(error)")
-            throw error
+            return error
+        }
+        let (store, state): (ReplayStore, ReplicaHolder)
+        do throws(HoldfastError) {
+            (store, state) = try await ReplayStore.open(path, opening, replicaOf: cluster, options: options) {
+                (transaction) throws(HoldfastError) in try ReplicaHolder(transaction)
+            }
+        } catch {
+            let isLocal =
+                error.code == .logWentBack && (try? StoreReader.open(path).look { $0.superblock.mode }) == .local
+            throw isLocal ? try foreignStore() : error
+        }
+        guard store.storeID == storeID(of: cluster) else {
+            await store.close()
+            throw try foreignStore()
         }
         return Opened(name: name, store: store, state: state)
     }
@@ -153,6 +166,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     /// The log's time: the latest time of any command.
     public var time: Timestamp { holder.published.applied.time }
 
+    /// The stored size of all queues as of the last entry applied.
+    var queueBytes: UInt64 { holder.published.queueBytes }
+
     /// The version of the commands that the log uses.
     var version: UInt32 { holder.published.applied.version }
 
@@ -187,11 +203,18 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
     /// Applies entries in order; see ``OnDiskStateMachine/apply(_:)``.
     public func apply(_ entries: [LogEntry]) async throws(HoldfastError) -> [AppliedEntry] {
+        try await apply(entries, survivesFullDisk: false)
+    }
+
+    /// `survivesFullDisk`: Whether a full disk leaves the replica running, so that the caller can apply the entries after
+    /// ``applied`` again.
+    func apply(_ entries: [LogEntry], survivesFullDisk: Bool) async throws(HoldfastError) -> [AppliedEntry] {
         let (store, holder, failure) = opened.withLock { ($0.store, $0.state, $0.failure) }
         if let failure { throw failure }
         do throws(HoldfastError) {
             return try await Self.applyInBatches(entries, store, holder)
         } catch {
+            if survivesFullDisk, error.isDiskFull, await holder.reload(from: store) { throw error }
             var error = error
             // Another member still has the data that is damaged here.
             if error.code == .damaged { error.code = .needsSnapshot }
@@ -289,8 +312,33 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
     // MARK: Another store
 
-    /// Makes another store of the directory the current one, and closes the old one.
+    /// Creates a directory on the replica's disk for the caller to remove; after a crash, the next start removes it.
+    package func makeScratchDirectory() throws(HoldfastError) -> String {
+        try directory.makeScratch("copy.\(UInt64.random(in: 0...(.max)))")
+    }
+
+    /// Replaces the store with a copy without free pages; nothing may be applied meanwhile.
+    ///
+    /// - Returns: The old store, which the caller closes and removes.
+    func compact() async throws(HoldfastError) -> ReplayStore {
+        let name = try directory.nextName()
+        do throws(HoldfastError) {
+            try await store.writeSnapshot(to: directory.store(name))
+            return try await makeCurrent(name)
+        } catch {
+            if isStoreCurrent { try? FileSystem.removeTree(directory.store(name)) }
+            throw error
+        }
+    }
+
+    /// Makes another store of the directory the current one, and removes the old one.
     func replace(with name: String) async throws(HoldfastError) {
+        try await makeCurrent(name).close()
+        directory.removeOthers(than: name)
+    }
+
+    /// Makes another store of the directory the current one, and returns the old one, which is still open.
+    private func makeCurrent(_ name: String) async throws(HoldfastError) -> ReplayStore {
         let next = try await Self.open(directory, name, .existing, cluster, options)
         do throws(HoldfastError) {
             try directory.point(to: name)
@@ -304,8 +352,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             await next.store.close()
             throw failure
         }
-        await before.store.close()
-        directory.removeOthers(than: name)
+        return before.store
     }
 
     /// Whether the directory is known to name the open store as its current one.
@@ -336,56 +383,13 @@ private struct Batch: Sendable {
         guard !entries.isEmpty else { return [] }
         let (items, isShort) = (entries, isShort)
         self = Batch()
-        let applied = try await store.transact(adding: items.map(\.entry.command.count), isShort: isShort) {
+        // Other commands store little, and must be able to use the store's reserve on a full disk.
+        let writes = items.filter { FailoverCommand.isAppend(kind: $0.envelope.kind) || $0.entry.command.count > 4096 }
+        let applied = try await store.transact(adding: writes.map(\.entry.command.count), isShort: isShort) {
             (transaction) throws(HoldfastError) in
             try holder.execute(items, &transaction)
         }
         holder.publish()
         return applied
-    }
-}
-
-/// The state of a replica: the writer thread's copy, and the copy that readers see.
-final class ReplicaHolder: Sendable {
-    typealias Item = (entry: LogEntry, envelope: CommandEnvelope, digest: Hash128?)
-
-    /// The copy that readers see, as of the last commit.
-    struct Published: Sendable {
-        var applied: RaftRows.Applied
-        var machine: FailoverMachine?
-
-        init(_ state: ReplicaState) {
-            applied = state.applied
-            machine = state.failover?.committed
-        }
-    }
-
-    private let working: Lock<ReplicaState>
-    private let visible: Lock<Published>
-
-    init(_ state: ReplicaState) {
-        working = Lock(state)
-        visible = Lock(Published(state))
-    }
-
-    var published: Published { visible.withLock { $0 } }
-
-    func execute(_ items: [Item], _ transaction: inout StoreTransaction) throws(HoldfastError) -> [AppliedEntry] {
-        try working.withLock { (state) throws(HoldfastError) in
-            var results: [AppliedEntry] = []
-            results.reserveCapacity(items.count)
-            for item in items {
-                results.append(try state.execute(item.entry, item.envelope, digest: item.digest, &transaction))
-            }
-            transaction.touch()
-            try state.store(&transaction)
-            return results
-        }
-    }
-
-    /// Makes the applied state visible to readers; call it after the commit.
-    func publish() {
-        let published = working.withLock { Published($0) }
-        visible.withLock { $0 = published }
     }
 }

@@ -51,7 +51,7 @@ struct ReplicaDirectory: Sendable {
     }
 
     /// The beginning of a file in the directory; nil if the file does not exist.
-    private func text(of name: String, atMost count: Int) throws(HoldfastError) -> String? {
+    func text(of name: String, atMost count: Int) throws(HoldfastError) -> String? {
         guard FileSystem.exists(path + "/" + name) else { return nil }
         return try system { () throws(SystemError) in
             String(decoding: try File(regular: path + "/" + name, O_RDONLY).read(atMost: count), as: UTF8.self)
@@ -59,14 +59,17 @@ struct ReplicaDirectory: Sendable {
     }
 
     /// Makes a store the current one; on return, this is on disk.
-    func point(to name: String) throws(HoldfastError) {
-        let next = path + "/" + Self.nextPointer
+    func point(to name: String) throws(HoldfastError) { try write("\(name)\n", to: Self.pointer) }
+
+    /// Replaces a small file of the directory atomically; on return, this is on disk.
+    func write(_ text: String, to name: String) throws(HoldfastError) {
+        let next = path + "/" + name + ".new"
         try system { () throws(SystemError) in
             if FileSystem.exists(next) { try FileSystem.remove(next) }
             let file = try File(next, O_RDWR | O_CREAT | O_EXCL)
-            try file.write(Array("\(name)\n".utf8))
+            try file.write(Array(text.utf8))
             try file.sync()
-            try FileSystem.rename(next, to: path + "/" + Self.pointer)
+            try FileSystem.rename(next, to: path + "/" + name)
             try FileSystem.syncDirectory(path)
         }
     }

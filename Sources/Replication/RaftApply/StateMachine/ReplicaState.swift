@@ -7,7 +7,7 @@ internal import ReplayStore
 
 /// The state of a replica in memory, including the changes of the current transaction.
 ///
-/// Only the writer thread changes it. After an aborted transaction it is invalid, and the replica has stopped.
+/// Only the writer thread changes it. After an aborted transaction it is invalid, and must be loaded again.
 struct ReplicaState: Sendable {
     var applied: RaftRows.Applied
     var sessions: SessionTable
@@ -15,10 +15,13 @@ struct ReplicaState: Sendable {
     var failover: FailoverState?
     /// The indices of the digests that are kept, in order.
     var digests: [UInt64] = []
+    /// The stored size of all queues.
+    var queueBytes: UInt64
 
     /// Loads the state from the rows of a store.
     init(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
         applied = try RaftRows.Applied.read(try transaction.row(RaftRows.appliedKey, in: .raft))
+        queueBytes = transaction.queueBytes
         try Self.checkVersion(applied.version)
         sessions = try SessionTable(transaction, applied)
         var digests: [UInt64] = []
@@ -55,7 +58,7 @@ struct ReplicaState: Sendable {
         try sessions.store(&transaction)
         (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
         try transaction.put(applied.encoded(), key: RaftRows.appliedKey, in: .raft)
-        failover = transaction.core.failover
+        (failover, queueBytes) = (transaction.core.failover, transaction.queueBytes)
     }
 
     // MARK: Applying

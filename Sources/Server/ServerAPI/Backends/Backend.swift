@@ -7,6 +7,8 @@ package protocol Backend: Sendable {
     /// The node's name.
     var name: String { get }
     var logger: Logger { get }
+    /// A directory on the disk of the store.
+    var path: String { get }
     /// Executes the changes; nil while a local node has no store.
     var target: (any ControlTarget)? { get }
     /// The error that has stopped the store; nil while it works.
@@ -19,6 +21,9 @@ package protocol Backend: Sendable {
 
     /// The deployment and its queues as of one commit.
     func view(_ consistency: ReadConsistency) async throws(HoldfastError) -> ReplicaView
+
+    /// Creates a temporary directory for a copy of the store, which the caller removes.
+    func makeRoomForCopy() async throws(HoldfastError) -> String
 
     /// Creates the store for the first `/configure` unless it exists; returns whether it did.
     func create(_ change: () throws -> DeploymentChange) async throws -> Bool

@@ -1,3 +1,4 @@
+private import FoundationEssentials
 package import Holdfast
 package import Logging
 private import Platform
@@ -9,7 +10,7 @@ package import RaftApply
 /// `holdfast init`.
 package final class LocalBackend: Backend {
     package let name: String
-    private let path: String
+    package let path: String
     private let options: StoreOptions
     private let controller = Lock<RegionFailoverController?>(nil)
     /// Whether a task is opening or creating the store.
@@ -37,6 +38,14 @@ package final class LocalBackend: Backend {
     package func view(_ consistency: ReadConsistency) async throws(HoldfastError) -> ReplicaView {
         guard let target else { return ReplicaView(index: 0, machine: nil, queues: []) }
         return try await target.read { (view) throws(HoldfastError) in try ReplicaView(view, index: 0) }
+    }
+
+    /// The store's directory must not have other files, and `/tmp` is often in memory.
+    package func makeRoomForCopy() throws(HoldfastError) -> String {
+        let parent = ProcessInfo.processInfo.environment["TMPDIR"] ?? "/var/tmp"
+        let scratch = parent + "/holdfast-backup-\(UInt64.random(in: 0...(.max)))"
+        try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
+        return scratch
     }
 
     package func create(_ change: () throws -> DeploymentChange) async throws -> Bool {

@@ -33,6 +33,7 @@ package struct ReplicaBackend: Backend {
     var replica: Replica { controller.replica }
     package var name: String { replica.options.name }
     package var logger: Logger { replica.options.logger }
+    package var path: String { replica.stateMachine.path }
     package var failure: HoldfastError? { replica.stateMachine.failure }
     package var replicated: ReplicaBackend? { self }
 
@@ -42,6 +43,11 @@ package struct ReplicaBackend: Backend {
 
     package func view(_ consistency: ReadConsistency) async throws(HoldfastError) -> ReplicaView {
         try await controller.view(consistency)
+    }
+
+    package func makeRoomForCopy() async throws(HoldfastError) -> String {
+        try await replica.checkRoomForSnapshot()
+        return try replica.stateMachine.makeScratchDirectory()
     }
 
     /// A replica has its store from the start.

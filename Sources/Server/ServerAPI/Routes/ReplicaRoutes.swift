@@ -1,5 +1,4 @@
 internal import Holdfast
-private import Platform
 internal import RaftApply
 internal import TextFormats
 
@@ -61,11 +60,9 @@ extension Route {
                 throw BadRequest("'\(name)' is not the name of a snapshot.")
             }
             let path = try api.backend.requireReplica(for: request).cluster.path(ofSnapshot: name)
-            guard let size = try? File(regular: path, 0).size() else {
+            guard let response = try? APIResponse.file(at: path) else {
                 throw BadRequest("This replica has no snapshot '\(name)'.", 404, "notFound")
             }
-            var response = APIResponse(type: "application/octet-stream", [])
-            response.body = .file(path: path, size: Int(size))
             return response
         },
     ]

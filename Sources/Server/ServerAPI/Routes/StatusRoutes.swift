@@ -86,7 +86,9 @@ extension Route {
         "actingPrimary?": .region, "configuration?": .configuration,
         "replicas": .list([
             "member": .text, "address?": .text, "syncedIndex": .count, "lag": .count, "silentMs": .integer,
+            "disk?": ["freeBytes": .count, "totalBytes": .count, "reserveBytes": .count, "isWaiting": .flag],
         ]),
+        "disk?": ["freeBytes": .count, "totalBytes": .count],
         "regions": .list(regionStatus), "needsCredentials": .flag, "exposure?": .text, "credentialsProblem?": .text,
         "configurationProblem?": .text, "certificates": .list(["path": .text, "validMs": .integer]),
     ]

@@ -1,6 +1,7 @@
 internal import Holdfast
 private import Platform
 internal import RaftApply
+private import StoreTools
 internal import TextFormats
 
 extension Route {
@@ -36,6 +37,20 @@ extension Route {
             var excerpt = try await store.read { (view) throws(HoldfastError) in try view.excerpt(wanted) }
             excerpt.fileBytes = try File.openAnnounced(store.path + "/" + DataFile.name).size()
             return .json(.object(excerpt.members.all + [("openedBy", try DirectoryLock.user(of: store.path).json)]))
+        },
+        .post(
+            "/backup",
+            .operate,
+            "Returns the file data.mdb of a new backup, with every write that was acknowledged before the request.",
+            [],
+            returns: .other(type: "application/octet-stream")
+        ) { api, _ in
+            _ = try await api.backend.deployment(.linearizable)
+            let scratch = try await api.backend.makeRoomForCopy()
+            defer { try? FileSystem.removeTree(scratch) }
+            let now = Timestamp(milliseconds: System.wallMilliseconds)
+            try await api.backend.requireTarget().store.writeSnapshot(to: scratch + "/backup", as: .backup(now))
+            return try .file(at: scratch + "/backup/" + DataFile.name)
         },
     ]
 

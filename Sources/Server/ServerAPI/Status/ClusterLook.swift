@@ -46,7 +46,14 @@ extension ClusterLook.Member {
         .object([
             ("member", report.member.json), ("address", address.json), ("syncedIndex", report.syncedIndex.json),
             ("lag", lag.json), ("silentMs", silentMilliseconds.json), ("missingSnapshot", report.missingSnapshot.json),
+            ("disk", (report.space?.members.json).json),
         ])
+    }
+}
+
+extension ReplicaSpace {
+    fileprivate var members: Members {
+        ["freeBytes": freeBytes, "totalBytes": totalBytes, "reserveBytes": reserveBytes, "isWaiting": isWaiting]
     }
 }
 

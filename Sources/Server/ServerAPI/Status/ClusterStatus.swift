@@ -20,6 +20,16 @@ package struct ClusterStatus: Decodable {
         var lag: UInt64
         var silentMs: Int64
         var missingSnapshot: UInt64?
+        /// Nil if the replica's version does not report it.
+        var disk: Disk?
+    }
+
+    struct Disk: Decodable {
+        var freeBytes: UInt64
+        var totalBytes: UInt64
+        // Only a replica has the rest.
+        var reserveBytes: UInt64?
+        var isWaiting: Bool?
     }
 
     struct Settings: Decodable {
@@ -101,6 +111,8 @@ package struct ClusterStatus: Decodable {
     var mode: String?
     var needsCredentials: Bool?
     var certificates: [Certificate]?
+    /// The disk of the node that answers.
+    var disk: Disk?
 
     var isLocal: Bool { mode == "local" }
 }
@@ -119,10 +131,16 @@ extension ClusterStatus {
             let rows = replicas.map { replica in
                 [
                     replica.member, replica.member == leader ? "leads" : "follows", "\(replica.lag)",
-                    duration(replica.silentMs / 1000 * 1000), replica.address ?? "-",
+                    duration(replica.silentMs / 1000 * 1000), replica.disk.map { size($0.freeBytes) } ?? "-",
+                    replica.address ?? "-",
                 ]
             }
-            lines += [""] + Self.rows([["replica", "role", "lag", "silent", "HTTP API"]] + rows, numbers: [2, 3])
+            lines +=
+                [""]
+                + Self.rows(
+                    [["replica", "role", "lag", "silent", "disk free", "HTTP API"]] + rows,
+                    numbers: [2, 3, 4]
+                )
         }
         if !regions.isEmpty {
             let titles = ["region", "role", "state", "queue", "oldest", "dead", "deliveries", "settings"]
@@ -182,6 +200,9 @@ extension ClusterStatus.Settings {
 func positionsText(_ failure: ClusterStatus.Failure) -> String {
     failure.first == failure.last ? "position \(failure.first)" : "positions \(failure.first)-\(failure.last)"
 }
+
+/// A size in whole MiB or GiB.
+func size(_ bytes: UInt64) -> String { bytes < 10 << 30 ? "\(bytes >> 20) MiB" : "\(bytes >> 30) GiB" }
 
 /// A duration in its largest unit.
 func duration(_ milliseconds: Int64) -> String {

@@ -61,6 +61,7 @@ extension NodeAPI {
                     + "index \(missing) yet. The replica tries again."
             )
         }
+        do throws(HoldfastError) { try replica.checkNotWaitingForSpace() } catch { return ("full", error.message) }
         guard let last else { return ("logUnavailable", "etcd does not answer.") }
         if let failure = await backend.writeFailure() { return ("logUnavailable", "etcd takes no writes: \(failure)") }
         guard await within(catchUpMilliseconds, { try? await replica.wait(for: .index(last)) }) == nil else {

@@ -15,6 +15,10 @@ extension NodeAPI {
         stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time)
         addDeployment(view, to: &exposition)
         addProblems(view, to: &exposition)
+        if let disk = try? FileSystem.space(at: backend.path) {
+            exposition.add("holdfast_disk_free_bytes", "The free space on the disk of this node.", disk.free)
+            exposition.add("holdfast_disk_size_bytes", "The size of that disk.", disk.total)
+        }
         deliveries.add(to: &exposition, backend.isSending ? view.queues : [])
         exposition.add(
             "holdfast_failovers_total",
@@ -134,6 +138,16 @@ extension ClusterLook {
             .gauge,
             help: "Log entries on disk behind the furthest replica.",
             members.map { ([("member", $0.report.member)], .whole($0.lag)) }
+        )
+        exposition.add(
+            "holdfast_replica_disk_reserve_ratio",
+            .gauge,
+            help: "The replica's reserve divided by its free disk space; appends are refused at 1.",
+            members.compactMap { member in
+                member.report.space.map {
+                    ([("member", member.report.member)], .real(Double($0.reserveBytes) / Double(max(1, $0.freeBytes))))
+                }
+            }
         )
         exposition.add(
             "holdfast_replica_silent_seconds",

@@ -22,6 +22,9 @@ extension NodeAPI {
         let certificates = server.certificates.sorted { $0.key < $1.key }.map { path, end -> Members in
             ["path": path, "validMs": end * 1000 - System.wallMilliseconds]
         }
+        let disk = (try? FileSystem.space(at: backend.path)).map {
+            ["freeBytes": $0.free, "totalBytes": $0.total] as Members
+        }
         let machine = view.machine
         let members: Members = [
             "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,
@@ -32,7 +35,7 @@ extension NodeAPI {
             "mode": replicated == nil ? "local" : "replicated", "version": server.version,
             "needsCredentials": server.needsCredentials, "exposure": server.exposure,
             "credentialsProblem": server.credentialsProblem,
-            "configurationProblem": server.configurationProblem, "certificates": certificates,
+            "configurationProblem": server.configurationProblem, "certificates": certificates, "disk": disk,
         ]
         return members.json
     }

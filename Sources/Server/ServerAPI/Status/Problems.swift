@@ -74,6 +74,7 @@ extension ClusterStatus {
                 )
             )
         }
+        if isLocal, let problem = disk?.problem(of: member) { problems.append(problem) }
         let reload = "the file on \(member); it is read again without a restart"
         for problem in [credentialsProblem, configurationProblem].compactMap(\.self) {
             problems.append(
@@ -117,6 +118,7 @@ extension ClusterStatus {
                 advice: "start it; if it is gone for good: \(etcdctl) del \(prefix)member/\(replica.member)"
             )
         }
+        if let problem = replica.disk?.problem(of: "replica \(replica.member)") { return problem }
         guard replica.missingSnapshot != nil else { return nil }
         return Problem(
             text: "Replica \(replica.member) waits for a snapshot. The leader will publish one; to do it now:",
@@ -266,6 +268,27 @@ extension ClusterStatus {
                 "Writes for \(region.region) are missing, so replay alone cannot bring it up to date. Copy the data "
                 + "by other means, then:",
             next: "curl -d '' \(quoted(address + "/clear-resync?region=\(region.region)"))"
+        )
+    }
+}
+
+extension ClusterStatus.Disk {
+    fileprivate func problem(of node: String) -> Problem? {
+        let reserve = reserveBytes ?? 0
+        let effect: String
+        if isWaiting == true {
+            effect = "It applies no entries until there is space, and then continues by itself."
+        } else if reserve > 0, freeBytes <= reserve + reserve / 4 {
+            effect =
+                "It reserves \(size(reserve)) for a snapshot and for acknowledgements; all replicas refuse appends that would use that."
+        } else if freeBytes < totalBytes / 10 {
+            effect = "Appends are refused when it fills up."
+        } else {
+            return nil
+        }
+        return Problem(
+            text: "The disk of \(node) has \(size(freeBytes)) of \(size(totalBytes)) free. \(effect)",
+            advice: "free space on that disk or enlarge it, or let the regions receive their queues"
         )
     }
 }

@@ -16,7 +16,10 @@ package enum StoreReservation {
     /// Waits until no other process has the store at `path` open, or until the time of `patience` is up.
     ///
     /// If the time is up, the next opening fails with an error that names the other process.
-    package static func make(_ path: String, _ patience: Patience) throws(HoldfastError) {
+    ///
+    /// - Returns: Whether this process has the locks.
+    @discardableResult
+    package static func make(_ path: String, _ patience: Patience) throws(HoldfastError) -> Bool {
         let data = path + "/" + DataFile.name
         let locks = try system { () throws(SystemError) -> Locks? in
             guard case .held(let directory) = try DirectoryLock.attempt(path, beside: data, patience),
@@ -24,9 +27,10 @@ package enum StoreReservation {
             else { return nil }
             return Locks(directory: directory, data: file)
         }
-        guard let locks else { return }
+        guard let locks else { return false }
         let identity = try system { () throws(SystemError) in try FileSystem.identity(of: path) }
         kept.withLock { $0[identity] = locks }
+        return true
     }
 
     /// Takes over the locks that ``make(_:_:)`` has kept for the directory with this identity.

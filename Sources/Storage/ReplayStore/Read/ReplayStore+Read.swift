@@ -20,6 +20,14 @@ extension ReplayStore {
         return try result.get()
     }
 
+    /// The bytes of the data file's pages that hold data, which is about the size of a copy, and of those that are free.
+    package func pageBytes() async throws(HoldfastError) -> (live: UInt64, free: UInt64) {
+        let free = try await read { (view) throws(HoldfastError) in try view.space().freeBytes }
+        guard let environment = opened.withLock({ $0?.environment }) else { throw CallCollector.closed }
+        let used = UInt64(try engine { () throws(LMDBError) in try environment.usedBytes() })
+        return (used - min(used, free), free)
+    }
+
     /// Reads the store as of the last commit, on this thread.
     func readHere<Value>(
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value

@@ -216,6 +216,9 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// The regions of the store, in byte order.
     package var regions: [RegionID] { core.queues.keys.sorted() }
 
+    /// The stored size of all queues.
+    package var queueBytes: UInt64 { core.queues.values.reduce(0) { $0 &+ $1.row.storedBytes } }
+
     /// A region's queue, to be changed in place; call ``change(_:)`` after each change.
     package func queue(_ region: RegionID) throws(HoldfastError) -> QueueState {
         guard let queue = core.queue(of: region) else { throw .unknownRegion(region) }

@@ -20,11 +20,11 @@ struct CarriedRows: Sendable, Equatable {
     init() {}
 
     /// Computes the sums of the store that `view` reads.
-    init(_ view: borrowing StoreView) throws(HoldfastError) {
+    init(_ view: borrowing StoreView, withLog: Bool = true) throws(HoldfastError) {
         let regions = try view.regionRows()
         let known = Set(regions.map(\.1.number))
         for (region, row) in regions { take(region, row) }
-        for table in view.tables where Self.isCarried(table, known) {
+        for table in view.tables where Self.isCarried(table, known) && (table != .raft || withLog) {
             try view.scan(table) { (key, value) throws(HoldfastError) in
                 take(table, key, value)
                 return true

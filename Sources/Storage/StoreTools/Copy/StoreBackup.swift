@@ -27,7 +27,9 @@ package enum StoreBackup {
         return report
     }
 
-    /// Creates a new store with a new identity from the backup, or the closed store, at `backup`.
+    /// Creates a new local store with a new identity from the backup, or the closed store, at `backup`.
+    ///
+    /// The source can be that of a replica.
     ///
     /// On return, the new store has passed a full check and is on the disk. The backup is not changed.
     ///
@@ -46,7 +48,7 @@ package enum StoreBackup {
         let report = try StoreCompact.copy(
             from: backup,
             to: destination,
-            Rewriting(.restored(identity, epochSeen: epochSeen)),
+            Rewriting(.restored(Restoration(identity, epochSeen: epochSeen))),
             progress: progress
         )
         FaultPoint.reach(.restore)
@@ -54,40 +56,11 @@ package enum StoreBackup {
     }
 }
 
-extension StoreView {
-    /// The rows that a restored store has in place of those of its backup.
-    func restoredRows(
-        _ epochSeen: UInt64?
-    ) throws(HoldfastError) -> [(table: Table, key: [UInt8], fields: [UInt8])] {
-        guard try !hasNoDeployment() else { return [] }
-        let regions = try regionRows()
-        let snapshot = try MachineRows.load(regions.map(\.0), rows: try machineRows())
-        let machine: FailoverMachine
-        do throws(FailoverError) {
-            machine = try FailoverMachine(restoring: snapshot)
-        } catch {
-            throw HoldfastError(error)
-        }
-        var rows: [(table: Table, key: [UInt8], fields: [UInt8])] = []
-        // A write-ahead log finds out from the databases which of them lack writes.
-        for (region, var row) in regions where region != machine.actingPrimary && !superblock.hasWAL {
-            row.needsResync = true
-            rows.append((.regions, Key.region(region), row.encoded()))
-        }
-        guard let epochSeen else { return rows }
-        let (epoch, isTooGreat) = max(epochSeen, snapshot.epoch).addingReportingOverflow(1)
-        guard !isTooGreat else {
-            throw HoldfastError(code: .invalidConfiguration, message: "No epoch is greater than \(epochSeen).")
-        }
-        rows.append((.controller, Key.controller(ControllerRows.Name.epoch.rawValue), ControllerRows.number(epoch)))
-        return rows
-    }
-}
-
 extension StoreReader {
     /// Throws if the store is a backup, which must not be changed.
     package func checkNoBackup() throws(HoldfastError) {
-        let backedUp = try look { (view) throws(HoldfastError) in view.superblock.backedUp }
-        guard backedUp == nil else { throw HoldfastError.isBackup.at(path) }
+        try look { (view) throws(HoldfastError) in
+            guard view.superblock.backedUp == nil else { throw try view.backupRefusal().at(path) }
+        }
     }
 }

@@ -122,14 +122,14 @@ package enum StoreCompact {
         let (rewritten, superblock, carried) = try reader.look { (view) throws(HoldfastError) in
             var rewrite = StoreRewrite(rewriting: rewriting, codec: codec)
             let superblock = try rewrite.copy(view, to: builder, progress)
-            return (rewrite.report, superblock, try CarriedRows(view))
+            return (rewrite.report, superblock, try CarriedRows(view, withLog: rewriting.keepsLog))
         }
         try verify(destination, file, superblock, carried)
         FaultPoint.reach(.buildProve)
-        if case .restored(_, let epochSeen) = rewriting.purpose {
+        if case .restored(let restoration) = rewriting.purpose {
             let written = try StoreReader.open(destination, file: file, isComplete: false)
             try builder.replace(
-                try written.look { (view) throws(HoldfastError) in try view.restoredRows(epochSeen) }
+                try written.look { (view) throws(HoldfastError) in try restoration.rows(replacing: view) }
             )
         }
         try builder.complete()

@@ -1,7 +1,7 @@
 private import Bytes
 private import Platform
 package import RegionFailover
-package import ReplayFormat
+internal import ReplayFormat
 internal import ReplayStore
 internal import Zstd
 
@@ -13,8 +13,8 @@ package struct Rewriting: Sendable {
         case same
         /// A backup that was made at this time.
         case backup(Timestamp)
-        /// A new store with this identity, and with an epoch above `epochSeen`.
-        case restored(StoreID, epochSeen: UInt64?)
+        /// A new store with another identity.
+        case restored(Restoration)
     }
 
     package var purpose = Purpose.same
@@ -26,6 +26,9 @@ package struct Rewriting: Sendable {
     package var trainsDictionary = false
 
     package init(_ purpose: Purpose = .same) { self.purpose = purpose }
+
+    /// Whether the copy has the table `raft` of the source; a restored store does not belong to the source's log.
+    var keepsLog: Bool { if case .restored = purpose { false } else { true } }
 
     /// The default level for merged blocks: higher than for an append, because no caller waits for the result.
     static let mergeLevel = 3
@@ -40,7 +43,7 @@ struct StoreRewrite {
     private(set) var usedDictionaries: Set<UInt32> = []
 
     /// The superblock of the copy.
-    private func superblock(of view: borrowing StoreView) -> Superblock {
+    private func superblock(of view: borrowing StoreView) throws(HoldfastError) -> Superblock {
         var superblock = view.superblock
         // The copy's data file also has what is in the journal of the source.
         superblock.journal?.id = nil
@@ -48,9 +51,7 @@ struct StoreRewrite {
         switch rewriting.purpose {
         case .same: break
         case .backup(let time): superblock.backedUp = time
-        case .restored(let identity, _):
-            superblock.store = identity
-            superblock.backedUp = nil
+        case .restored(let restoration): try restoration.change(&superblock, of: view)
         }
         return superblock
     }
@@ -87,7 +88,7 @@ struct StoreRewrite {
             }
         }
         for (region, row) in rows { try copyQueue(view, to: builder, region, row, count) }
-        for table in view.tables where CarriedRows.isCarried(table, known) {
+        for table in view.tables where CarriedRows.isCarried(table, known) && (table != .raft || rewriting.keepsLog) {
             switch table {
             case .seen, .dead: try builder.make(table)
             default: break
@@ -108,7 +109,7 @@ struct StoreRewrite {
             }
         }
         progress(total, total)
-        let superblock = superblock(of: view)
+        let superblock = try superblock(of: view)
         try builder.finish(superblock, view.keptChanges())
         return superblock
     }
@@ -123,7 +124,7 @@ struct StoreRewrite {
     ) throws(HoldfastError) {
         let table = Table.queue(row.number)
         try builder.make(table)
-        let store = superblock(of: view).store
+        let store = try superblock(of: view).store
         var queue = QueueRewrite(row: row, rewriting: rewriting, store: store, codec: codec)
         try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
             try queue.take(try Self.verified(table) { () throws(FormatError) in try block.verified() }, builder)

@@ -28,6 +28,19 @@ package enum StoreSnapshot {
         }
     }
 
+    /// Gives a synced file that never changes a second name, or copies it if that is on another file system.
+    package static func link(_ from: String, to: String) throws(HoldfastError) {
+        if (try? FileSystem.link(from, as: to)) == nil { try copy(from, to: to) }
+    }
+
+    /// Syncs a file, and renames it within its file system.
+    package static func move(_ from: String, to: String) throws(HoldfastError) {
+        try system { () throws(SystemError) in
+            try File(from, O_RDONLY).sync()
+            try FileSystem.rename(from, to: to)
+        }
+    }
+
     /// Copies a file, and syncs the copy; `to` must not exist yet.
     package static func copy(_ from: String, to: String) throws(HoldfastError) {
         try system { () throws(SystemError) in
@@ -43,11 +56,12 @@ extension ReplayStore {
     /// Writes the store as of one commit into a new directory, verified and synced, while the store is in use.
     ///
     /// This needs one read transaction, during which the store's file can grow.
-    package func writeSnapshot(to directory: String) async throws(HoldfastError) {
+    package func writeSnapshot(to directory: String, as purpose: Rewriting.Purpose = .same) async throws(HoldfastError)
+    {
         let codec = codec
         try await read { (view) throws(HoldfastError) in
             let builder = try StoreBuilder(directory, file: DataFile.name)
-            var rewrite = StoreRewrite(rewriting: Rewriting(), codec: codec)
+            var rewrite = StoreRewrite(rewriting: Rewriting(purpose), codec: codec)
             let superblock = try rewrite.copy(view, to: builder) { _, _ in }
             try StoreCompact.verify(directory, DataFile.name, superblock, try CarriedRows(view))
             try builder.complete()

@@ -9,7 +9,7 @@ import TextFormats
 struct RemoteNode: ServiceConnection {
     /// The subcommands that work on a store's files, or that need a lasting connection.
     private static let localVerbs = [
-        "init", "load", "digest", "diff", "check", "compact", "backup", "restore", "recover", "upgrade", "replay",
+        "init", "load", "digest", "diff", "check", "compact", "restore", "recover", "upgrade", "replay",
         "drain",
     ]
 
@@ -60,6 +60,8 @@ struct RemoteNode: ServiceConnection {
     func openReader() throws(HoldfastError) -> StoreReader {
         try StoreReader.open(remote: url) { (request) throws(HoldfastError) in try client.read(request).excerpt }
     }
+
+    func downloadBackup(to path: String) throws(HoldfastError) { try client.downloadBackup(to: path) }
 
     /// The process that has the store open, as its LOCK file names it.
     func owner() throws(HoldfastError) -> String? { try client.read(RowExcerpt.Request([])).owner }

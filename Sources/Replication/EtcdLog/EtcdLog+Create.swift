@@ -1,0 +1,69 @@
+#if Etcd
+internal import EtcdProtocol
+internal import FoundationEssentials
+package import RaftApply
+package import ReplayStore
+internal import SwiftProtobuf
+
+extension EtcdLog: NewLog {
+    package var name: String { "etcd at \(place.endpoints.joined(separator: ",")), prefix '\(place.prefix)'" }
+
+    package func existingIdentity() async throws(HoldfastError) -> [UInt8]? {
+        if try await !read(keys.logID).kvs.isEmpty { return try await identity().cluster }
+        let request = WireRangeRequest.with {
+            ($0.key, $0.rangeEnd) = (Data(keys.all.start.bytes), Data(keys.all.end.bytes))
+            ($0.limit, $0.keysOnly) = (2, true)
+        }
+        let found: [WireKeyValue]
+        do throws(Unanswered) { found = try await cluster.range(request).kvs } catch { throw error.ofRead }
+        guard found.allSatisfy({ Array($0.key) == keys.new.bytes }) else { throw taken }
+        return nil
+    }
+
+    package func drawIdentity() async throws(HoldfastError) -> [UInt8] {
+        [try await read(keys.logID).header.clusterID, .random(in: 0...(.max)), .random(in: 0...(.max))].flatMap(
+            Election.bytes
+        )
+    }
+
+    package func create(_ identity: [UInt8], trimmedThrough index: UInt64, first: CommandEnvelope)
+        async throws(HoldfastError)
+    {
+        guard try await drawIdentity().prefix(8) == identity.prefix(8) else {
+            throw HoldfastError(
+                code: .logWentBack,
+                message: "This restore was begun with another etcd cluster. Use that one, or choose a new directory."
+            )
+        }
+        // A reader looks at the key `trimmed` only if etcd has compacted the revision at which its watch would start.
+        let revision = try await update(keys.new) { _ in Election.bytes(.random(in: 0...(.max))) }.header.revision
+        precondition(revision > index, "a put has at least revision 2")
+        let id = SessionID(index: Self.number(identity[8..<16]), nonce: Self.number(identity[16...]))
+        let request = WireTxnRequest.with {
+            $0.compare = [.created(keys.logID, at: 0)]
+            $0.success = [
+                .put(keys.logID, Array(id.description.utf8)), .put(keys.trimmed, Array(LogKeys.digits(index, 16).utf8)),
+                .put(keys.entry(first.id), first.encoded()), .put(keys.head, []),
+                .with { $0.requestDeleteRange.key = Data(keys.new.bytes) },
+            ]
+        }
+        do throws(Unanswered) {
+            try await compact(at: index + 1)
+            _ = try await cluster.transact(request)
+        } catch {
+            throw error.ofWrite
+        }
+        // The transaction also fails if its own earlier attempt has succeeded.
+        guard try await existingIdentity() == identity else { throw taken }
+    }
+
+    private static func number(_ bytes: ArraySlice<UInt8>) -> UInt64 { bytes.reduce(0) { $0 << 8 | UInt64($1) } }
+
+    private var taken: HoldfastError {
+        HoldfastError(
+            code: .alreadyExists,
+            message: "There are other keys in \(name). No log was created. Choose a prefix that is empty."
+        )
+    }
+}
+#endif

@@ -1,0 +1,234 @@
+internal import Holdfast
+private import Logging
+internal import Platform
+package import RegionFailover
+internal import ReplayFormat
+package import ReplayStore
+private import StoreTools
+
+/// Starts a new cluster from a closed store or a backup: writes the first replica's directory, and creates the log.
+///
+/// Each step is durable before the next one, and the creation of the log is the last and commits them all:
+///
+/// 1. The file `RESTORE` in the directory records the request and the log's identity, so that a repeated call continues.
+/// 2. The source is copied to the replica's store.
+/// 3. A local store is marked as moved. It has been locked since before the copy, so the copy has all its writes.
+/// 4. The copy becomes the replica's current store.
+/// 5. The log is created. Until then, the replica refuses to start, because no log has its identity.
+package struct ClusterRestore: Sendable {
+    /// What the new cluster starts with.
+    package struct Outcome: Sendable {
+        package let epoch: UInt64
+        package let actingPrimary: RegionID
+        package let entries: UInt64
+        package let needsResync: [RegionID]
+        /// Whether the source was a local store, which now refuses changes.
+        package let hasMoved: Bool
+    }
+
+    /// What the source is, as of one commit.
+    private struct Source: Sendable {
+        let superblock: Superblock
+        let machine: FailoverMachine.Snapshot
+        let queues: [QueueStatistics]
+        let movedTo: String?
+
+        var isLocalStore: Bool { superblock.mode == .local && superblock.backedUp == nil }
+
+        /// Tells the copies of one store apart; a local store keeps its name when it changes or is marked as moved.
+        var name: String {
+            let time = superblock.backedUp ?? machine.time
+            return "\(superblock.store)" + (isLocalStore || movedTo != nil ? "" : " at \(time.milliseconds)")
+        }
+    }
+
+    private static let record = "RESTORE"
+    /// The index of the state with which the log begins; no entry of any log has a lower one.
+    private static let baseIndex: UInt64 = 1
+
+    private let source: String
+    private let destination: String
+    private let epochSeen: UInt64?
+    private let log: any NewLog
+
+    /// Describes a restore, without changing anything.
+    ///
+    /// - Parameters:
+    ///   - source: A store, a backup, or the directory of a replica.
+    ///   - destination: The directory of the new replica.
+    ///   - epochSeen: The highest epoch that any region or receiver has seen; only a local store does not need it.
+    ///   - log: The log, which must not exist yet.
+    /// - Throws: `HoldfastError`, if the source is the directory of a replica that cannot be read.
+    package init(of source: String, to destination: String, epochSeen: UInt64?, _ log: any NewLog) throws(HoldfastError)
+    {
+        let isReplica = FileSystem.exists(source + "/" + ReplicaDirectory.pointer)
+        let current = isReplica ? try ReplicaDirectory(source).current() : nil
+        self.source = current.map { source + "/" + $0 } ?? source
+        (self.destination, self.epochSeen, self.log) = (destination, epochSeen, log)
+    }
+
+    package func run() async throws(HoldfastError) -> Outcome {
+        var found = try Self.read(source)
+        if found.superblock.backedUp == nil {
+            guard try StoreReservation.make(source, Patience(milliseconds: 0)) else { throw inUse }
+            found = try Self.read(source)
+        }
+        let request = "\(found.name) above epoch \(max(epochSeen ?? 0, found.machine.epoch))"
+        let (recorded, existing) = (try recordedIdentity(for: request), try await log.existingIdentity())
+        guard existing == nil || existing == recorded else { throw logExists }
+        var identity = recorded ?? []
+        if recorded == nil { identity = try await log.drawIdentity() }
+        let cluster = "the cluster with the log \(identity.hex) (\(log.name))"
+        let moves = found.isLocalStore || found.movedTo?.contains(identity.hex) == true
+        try check(found, moves: moves)
+
+        let parent = FileSystem.parent(of: destination)
+        if !FileSystem.exists(parent) {
+            try system { () throws(SystemError) in
+                try FileSystem.makeDirectory(parent)
+                try FileSystem.syncName(of: parent)
+            }
+        }
+        let directory = try ReplicaDirectory(destination)
+        if recorded == nil { try directory.write("\(identity.hex) \(request)\n", to: Self.record) }
+        let reading = SystemTime().reading
+        let storeTime = StoreClock.resumed(found.superblock.clock, stored: found.machine.time, oldest: nil, reading)
+            .clock
+        let now = max(reading.wall, storeTime.now(reading.elapsed))
+        var store = try directory.current()
+        // A local store that is not marked yet may have changed since an earlier attempt.
+        if existing == nil, store == nil || found.isLocalStore {
+            let name = try directory.nextName()
+            try copy(to: directory.store(name), identity, now: now, mayLackWrites: !moves)
+            if found.isLocalStore { try await markMoved(to: cluster, at: now) }
+            try directory.point(to: name)
+            directory.removeOthers(than: name)
+            store = name
+        }
+        guard let store else { throw logExists }
+        if existing == nil {
+            let id = ProposalID(session: SessionID(index: 0, nonce: 1), sequence: 0)
+            let first = CommandEnvelope(
+                id: id,
+                respondedBelow: 0,
+                now: now,
+                kind: CommandEnvelope.openSession,
+                payload: []
+            )
+            try await log.create(identity, trimmedThrough: Self.baseIndex, first: first)
+        }
+        return try Self.outcome(directory.store(store), hasMoved: moves)
+    }
+
+    // MARK: Steps
+
+    private func copy(to path: String, _ identity: [UInt8], now: Timestamp, mayLackWrites: Bool) throws(HoldfastError) {
+        var applied = RaftRows.Applied()
+        // The store may use every feature of this version, so older replicas must refuse it.
+        (applied.index, applied.version) = (Self.baseIndex, FailoverCommand.versionMax)
+        (applied.time, applied.hasTime) = (now, true)
+        var restoration = Restoration(FailoverStateMachine.storeID(of: identity), epochSeen: epochSeen ?? 0)
+        (restoration.log, restoration.mayLackWrites) = (
+            Restoration.Log(cluster: identity, applied: applied), mayLackWrites
+        )
+        _ = try StoreCompact.copy(from: source, to: path, Rewriting(.restored(restoration)))
+    }
+
+    private func markMoved(to cluster: String, at time: Timestamp) async throws(HoldfastError) {
+        let (store, _) = try await ReplayStore.open(source, .existing, options: StoreOptions(logger: .silent)) {
+            (transaction) throws(HoldfastError) in try transaction.markMoved(to: cluster, at: time)
+        }
+        await store.close()
+    }
+
+    /// The identity that an earlier attempt has drawn; nil if the directory is unused.
+    private func recordedIdentity(for request: String) throws(HoldfastError) -> [UInt8]? {
+        let names = (try? FileSystem.names(in: destination)) ?? []
+        guard names.contains(where: { $0 != Self.record + ".new" }) else { return nil }
+        let line = try ReplicaDirectory(destination).text(of: Self.record, atMost: 1024) ?? ""
+        let digits = Array(line.prefix { $0 != " " })
+        guard line == "\(String(digits)) \(request)\n" else {
+            throw HoldfastError(
+                code: .alreadyExists,
+                message:
+                    "'\(destination)' has a replica, or a restore with another source or epoch. Nothing was changed. Choose "
+                    + "a new directory."
+            )
+        }
+        return stride(from: 1, to: digits.count, by: 2).compactMap { UInt8(String(digits[($0 - 1)...$0]), radix: 16) }
+    }
+
+    // MARK: Reading and refusing
+
+    private static func read(_ path: String) throws(HoldfastError) -> Source {
+        try StoreReader.open(path).look { (view) throws(HoldfastError) in
+            guard try !view.hasNoDeployment() else { throw HoldfastError.noDeployment.at(path) }
+            let rows = try view.regionRows()
+            return Source(
+                superblock: view.superblock,
+                machine: try MachineRows.load(rows.map(\.0), rows: try view.machineRows()),
+                queues: rows.map { QueueStatistics($0.0, $0.1) },
+                movedTo: try view.movedTo()
+            )
+        }
+    }
+
+    private static func outcome(_ path: String, hasMoved: Bool) throws(HoldfastError) -> Outcome {
+        let store = try read(path)
+        let machine: FailoverMachine
+        do throws(FailoverError) { machine = try FailoverMachine(restoring: store.machine) } catch {
+            throw HoldfastError(error)
+        }
+        return Outcome(
+            epoch: machine.epoch,
+            actingPrimary: machine.actingPrimary,
+            entries: store.queues.reduce(0) { $0 + $1.entries },
+            needsResync: store.queues.filter(\.needsResync).map(\.region),
+            hasMoved: hasMoved
+        )
+    }
+
+    private func check(_ found: Source, moves: Bool) throws(HoldfastError) {
+        guard moves || epochSeen != nil else {
+            throw .invalid(
+                field: "epoch",
+                "'\(source)' is a copy with epoch \(found.machine.epoch), and the original may have had failovers since. "
+                    + "Nothing was changed. Give the highest epoch that any region or receiver has seen with --epoch."
+            )
+        }
+        for queue in found.queues
+        where queue.limits.overflow == .dropOldest && queue.rawBytes > queue.limits.bytesMax ?? .max {
+            throw .invalid(
+                field: "limits",
+                "Replicas count uncompressed bytes, so they would drop entries of region '\(queue.region)', whose queue has "
+                    + "\(queue.rawBytes). Nothing was changed. Raise its limit with 'holdfast region limits' first."
+            )
+        }
+        // A replica takes a gap for damage of its own disk, and all replicas would have it.
+        guard let queue = found.queues.first(where: { $0.entries != $0.nextPosition - $0.headPosition }) else { return }
+        throw HoldfastError(
+            code: .damaged,
+            message:
+                "The queue of region '\(queue.region)' in '\(source)' has a gap from a recovery, which replicas cannot skip. "
+                + "Nothing was changed. Deliver that queue from a local store first."
+        )
+    }
+
+    private var inUse: HoldfastError {
+        HoldfastError(
+            code: .inUse,
+            message:
+                "Another process has '\(source)' open, and the cluster would lack its later writes. Nothing was changed. "
+                + "Stop that process, or start from a backup."
+        )
+    }
+
+    private var logExists: HoldfastError {
+        HoldfastError(
+            code: .alreadyExists,
+            message:
+                "There is a log in \(log.name) already. Nothing was changed. Choose another prefix, and start the replicas "
+                + "only after the restore."
+        )
+    }
+}

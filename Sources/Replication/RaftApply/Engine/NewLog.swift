@@ -1,0 +1,22 @@
+package import ReplayStore
+
+/// A replicated log that can be created with the state of a store, instead of an empty one.
+package protocol NewLog: Sendable {
+    /// Where the log is, for messages.
+    var name: String { get }
+
+    /// The identity of the log; nil if it does not exist yet.
+    ///
+    /// - Throws: `HoldfastError` with `alreadyExists` if other data is in the log's place.
+    func existingIdentity() async throws(HoldfastError) -> [UInt8]?
+
+    /// Draws an identity, without creating the log.
+    func drawIdentity() async throws(HoldfastError) -> [UInt8]
+
+    /// Creates the log as if it had been trimmed through `index`, so that an empty replica needs a snapshot.
+    ///
+    /// `first`: Its first entry, which must get a higher index.
+    ///
+    /// - Throws: `HoldfastError` with `alreadyExists` if another log has taken the place meanwhile.
+    func create(_ identity: [UInt8], trimmedThrough index: UInt64, first: CommandEnvelope) async throws(HoldfastError)
+}

@@ -1,0 +1,102 @@
+/// Decides when the leader publishes a snapshot, and how far it trims the log.
+///
+/// A snapshot copies the whole store. At a fixed interval, the work would grow with the square of a backlog, so the
+/// interval is at least the size of the last snapshot. But the log cannot keep that many bytes for a large store. Then
+/// the leader trims entries that two members have on disk without a snapshot, and publishes one when a member asks.
+struct LogRetention: Sendable {
+    let options: ReplicaOptions
+    let members: [MemberReport]
+    let hasTransport: Bool
+    /// The newest published snapshot.
+    var snapshot: SnapshotManifest?
+
+    /// The most bytes that the log keeps because of ``ReplicaOptions/logRetainedEntries``.
+    private static let retainedEntriesBytesMax: UInt64 = 64 << 20
+    /// A snapshot below this size costs too little to matter.
+    private static let smallBytes: UInt64 = 1 << 20
+
+    var snapshotIndex: UInt64 { snapshot?.index ?? 0 }
+
+    /// The most bytes that the log keeps after the newest snapshot.
+    private var logBytesMax: UInt64 {
+        min(options.snapshotEveryBytes, .max / 2) + min(options.logRetainedBytes, .max / 2)
+    }
+
+    /// The last index whose effects survive the loss of one disk without the log.
+    private var redundantIndex: UInt64 {
+        max(snapshotIndex, members.map(\.syncedIndex).sorted(by: >).dropFirst().first ?? 0)
+    }
+
+    /// `liveBytes`: The size that a new snapshot would have.
+    func isSnapshotDue(_ growth: LogGrowth, liveBytes: UInt64) -> Bool {
+        let published = snapshot?.bytes ?? 0
+        // A backlog has drained, and only a newer snapshot frees the space of the old one.
+        if published > 2 * liveBytes + 4 * Self.smallBytes { return true }
+        let size = min(published, liveBytes)
+        let interval = max(options.snapshotEveryBytes, size > Self.smallBytes ? size : 0)
+        if interval <= logBytesMax, growth.sinceSnapshot >= interval { return true }
+        return growth.bytes(after: redundantIndex) > logBytesMax
+    }
+
+    /// The index up to which the log should be trimmed now; nil if nothing can go.
+    func trimIndex(_ growth: LogGrowth) -> UInt64? {
+        guard var through = members.map(\.syncedIndex).min() else { return nil }
+        if hasTransport {
+            // A member that is further behind than this must take a snapshot.
+            through = max(through, growth.index(atMost: options.logRetainedBytes) ?? 0)
+            // An empty replica takes the newest snapshot, and then reads the entries after it.
+            let keepsSnapshot =
+                snapshotIndex >= growth.trimmedThrough && growth.bytes(after: snapshotIndex) <= logBytesMax
+            through = min(through, keepsSnapshot ? snapshotIndex : redundantIndex)
+        }
+        let (byCount, byBytes) = (
+            growth.index(keeping: options.logRetainedEntries), growth.index(atMost: Self.retainedEntriesBytesMax)
+        )
+        through = min(through, max(byCount ?? 0, byBytes ?? 0))
+        return through > growth.trimmedThrough ? through : nil
+    }
+}
+
+/// How the log has grown since this replica started: the indices of its entries, and their sizes.
+struct LogGrowth: Sendable {
+    /// The entries that were not trimmed, each with the total of bytes up to and including it.
+    private var entries: [(index: UInt64, bytes: UInt64)] = []
+    private var bytes: UInt64 = 0
+    private var bytesAtSnapshot: UInt64 = 0
+    private var bytesTrimmed: UInt64 = 0
+    private(set) var trimmedThrough: UInt64 = 0
+
+    /// The bytes that were added since this replica last published a snapshot.
+    var sinceSnapshot: UInt64 { bytes - bytesAtSnapshot }
+
+    mutating func add(_ new: [LogEntry]) {
+        for entry in new where entry.index > entries.last?.index ?? 0 {
+            bytes += UInt64(entry.command.count)
+            entries.append((entry.index, bytes))
+        }
+    }
+
+    /// The bytes of the entries above an index that were not trimmed.
+    func bytes(after index: UInt64) -> UInt64 { bytes - (entries.last { $0.index <= index }?.bytes ?? bytesTrimmed) }
+
+    mutating func snapshotTaken() { bytesAtSnapshot = bytes }
+
+    mutating func trimmed(through index: UInt64) {
+        (trimmedThrough, bytesTrimmed) = (index, bytes - bytes(after: index))
+        entries.removeAll { $0.index <= index }
+    }
+
+    /// The index up to which the log can be trimmed if its newest `kept` bytes must stay; nil if it has no more than
+    /// that.
+    func index(atMost kept: UInt64) -> UInt64? {
+        guard bytes > kept else { return nil }
+        return entries.last { $0.bytes < bytes - kept }?.index
+    }
+
+    /// The index up to which the log can be trimmed if its newest `kept` entries must stay; nil if it has no more than
+    /// that.
+    func index(keeping kept: UInt64) -> UInt64? {
+        guard UInt64(entries.count) > kept else { return nil }
+        return entries[entries.count - 1 - Int(kept)].index
+    }
+}

@@ -1,0 +1,128 @@
+internal import Holdfast
+private import Logging
+internal import Platform
+internal import RegionFailover
+package import ReplayStore
+
+// How a replica keeps space on its disk, waits if there is none, and returns the space of a drained backlog.
+
+extension Replica {
+    /// The space on this replica's disk; nil if its file system does not report any.
+    func space(liveBytes: UInt64) -> ReplicaSpace? {
+        guard let disk = try? FileSystem.space(at: stateMachine.path), disk.total > 0 else { return nil }
+        var space = ReplicaSpace(
+            free: disk.free,
+            total: disk.total,
+            liveBytes: liveBytes,
+            queueBytes: stateMachine.queueBytes
+        )
+        space.isWaiting = isWaitingForSpace
+        return space
+    }
+
+    /// Counts a command's writes as in flight, and returns their size; throws if a replica lacks the space for them.
+    func admit(_ command: FailoverCommand) throws(HoldfastError) -> UInt64 {
+        let (frames, copies): ([LogFrame], Int) =
+            switch command.parts.command {
+            case .append(let regions, let frames, _), .appendFromOutbox(let regions, let frames):
+                (frames, regions.count)
+            case .wal(.append(_, let frames)): (frames, stateMachine.machine?.configuration.regions.count ?? 1)
+            default: ([], 0)
+            }
+        let bytes = UInt64(copies * frames.reduce(0) { $0 + $1.bytes.count })
+        guard bytes > 0 else { return 0 }
+        let queueBytes = stateMachine.queueBytes
+        try admission.withLock { (admission) throws(HoldfastError) in try admission.admit(bytes, queueBytes: queueBytes)
+        }
+        return bytes
+    }
+
+    /// Throws unless a copy of the store fits on the disk; a failed attempt would take the space for acknowledgements.
+    package func checkRoomForSnapshot() async throws(HoldfastError) {
+        let live = try await stateMachine.store.pageBytes().live
+        guard let space = space(liveBytes: live), space.freeBytes < live + (space.reserveBytes - live) / 2 else {
+            return
+        }
+        throw .full(
+            nil,
+            limit: "disk",
+            "A copy of the store needs \(live >> 20) MiB, and the disk of replica '\(options.name)' has only "
+                + "\(space.freeBytes >> 20) MiB free. Nothing was written. Free space on it, or deliver the queued writes."
+        )
+    }
+
+    // MARK: A full disk
+
+    var isWaitingForSpace: Bool { waitsForSpace.withLock { $0 } }
+
+    /// Records that the next entry does not fit on the disk; the caller tries again.
+    func beginWaitingForSpace(_ error: HoldfastError) {
+        guard !waitsForSpace.withLock({ exchange(&$0, with: true) }) else { return }
+        options.logger.error(
+            "The disk is full. The replica waits, and continues by itself when there is space",
+            metadata: ["holdfast.applied": "\(stateMachine.applied.index)", "holdfast.error": "\(error)"]
+        )
+    }
+
+    func endWaitingForSpace() {
+        if waitsForSpace.withLock({ exchange(&$0, with: false) }) { options.logger.notice("The disk has space again") }
+    }
+
+    /// Refuses a call that would wait for entries which this replica cannot apply.
+    package func checkNotWaitingForSpace() throws(HoldfastError) {
+        guard isWaitingForSpace else { return }
+        throw .full(
+            nil,
+            limit: "disk",
+            "The disk of replica '\(options.name)' is full, so it applies nothing after index \(stateMachine.applied.index). "
+                + "Nothing was proposed. Ask another replica, and free space on this one."
+        )
+    }
+
+    // MARK: Compaction
+
+    /// Replaces the store with a compact copy.
+    ///
+    /// The leader's replays hold on to their store, so a leader first gives up the leadership, and compacts in a later round.
+    func compact(_ trigger: inout CompactionTrigger) async {
+        let old: ReplayStore
+        do {
+            try await checkRoomForSnapshot()
+            wantsCompaction.withLock { $0 = true }
+            guard !isLeading else { return }
+            defer { wantsCompaction.withLock { $0 = false } }
+            old = try await storeChanges.with { try await stateMachine.compact() }
+        } catch {
+            options.logger.warning("The store cannot be compacted", metadata: ["holdfast.error": "\(error)"])
+            return trigger.postpone()
+        }
+        options.logger.info("The store was compacted")
+        // Requests that have begun with the old store may finish their reads.
+        try? await clock.source.sleep(milliseconds: min(options.maintenanceMilliseconds, 1000))
+        await old.close()
+        // If it cannot be removed, the next start removes it.
+        try? FileSystem.removeTree(old.path)
+    }
+}
+
+/// Decides when a replica's data file has enough free pages to be worth a compaction.
+struct CompactionTrigger: Sendable {
+    /// The replica applies nothing while it copies its store, so that must take only a moment.
+    private static let liveBytesMax: UInt64 = 64 << 20
+    /// A backlog that comes back soon would need the pages again.
+    private static let roundsMin = 10
+
+    private var rounds = 0
+
+    /// Call this once in each round of maintenance.
+    mutating func isDue(liveBytes: UInt64, freePageBytes: UInt64, diskFreeBytes: UInt64?) -> Bool {
+        // On a small or full disk, fewer bytes matter.
+        let worthwhile = min(64 << 20, max(2 << 20, (diskFreeBytes ?? .max) / 8))
+        let isSparse = liveBytes <= Self.liveBytesMax && freePageBytes >= max(worthwhile, 3 * liveBytes)
+        rounds = isSparse || rounds < 0 ? rounds + 1 : 0
+        return rounds >= Self.roundsMin
+    }
+
+    /// Waits longer after a failure, because each attempt can cost the leadership.
+    mutating func postpone() { rounds = -30 * Self.roundsMin }
+}

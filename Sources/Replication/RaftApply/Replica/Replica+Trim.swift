@@ -1,0 +1,137 @@
+internal import Holdfast
+private import Logging
+internal import Platform
+internal import RegionFailover
+package import ReplayStore
+
+// The leader publishes snapshots and trims the log; ``LogRetention`` decides when.
+
+extension Replica {
+    /// Publishes a snapshot and trims the log, where that is due.
+    func maintain(
+        _ log: any ReplicatedLog,
+        _ transport: (any SnapshotTransport)?,
+        _ session: ReplicaSession,
+        _ attempts: inout SnapshotAttempts
+    ) async throws(HoldfastError) {
+        var retention = LogRetention(options: options, members: try await log.members(), hasTransport: transport != nil)
+        if let transport {
+            retention.snapshot = try await log.newestSnapshot()
+            let live = try await stateMachine.store.pageBytes().live
+            let isMissed = attempts.isMissed(
+                retention,
+                applied: stateMachine.applied.index,
+                trimmed: growth.withLock { $0.trimmedThrough }
+            )
+            if isMissed || growth.withLock({ retention.isSnapshotDue($0, liveBytes: live) }),
+                try await attemptSnapshot(after: retention.snapshotIndex, transport, session, &attempts.retry)
+            {
+                retention.snapshot = try await log.newestSnapshot()
+            }
+        }
+        try await trimWhereDue(log, retention)
+    }
+
+    /// Publishes a snapshot, and returns whether it did.
+    ///
+    /// After a full disk, this member goes on leading, because its deliveries are what frees the space.
+    private func attemptSnapshot(
+        after published: UInt64,
+        _ transport: any SnapshotTransport,
+        _ session: ReplicaSession,
+        _ retry: inout RetryState
+    ) async throws(HoldfastError) -> Bool {
+        let now = clock.source.elapsedMilliseconds
+        guard retry.isDue(at: now) else { return false }
+        // Only a snapshot with a higher index replaces the published one. In a quiet log, this entry raises the index.
+        if published == stateMachine.applied.index { _ = try await session.checkDigest() }
+        do throws(HoldfastError) {
+            try await publishSnapshot(through: transport)
+        } catch {
+            if retry.failed(error, at: now), !Task.isCancelled {
+                options.logger.warning(
+                    "A snapshot cannot be published; it is tried again",
+                    metadata: ["holdfast.error": "\(error)"]
+                )
+            }
+            guard error.isDiskFull else { throw error }
+            return false
+        }
+        retry = RetryState()
+        growth.withLock { $0.snapshotTaken() }
+        return true
+    }
+
+    /// Writes a snapshot, offers it to the other members, and publishes its manifest.
+    package func publishSnapshot(through transport: any SnapshotTransport) async throws(HoldfastError) {
+        try await checkRoomForSnapshot()
+        let scratch = try stateMachine.makeScratchDirectory()
+        defer { try? FileSystem.removeTree(scratch) }
+        var manifest = try await stateMachine.writeSnapshot(to: scratch + "/snapshot")
+        manifest.member = options.name
+        manifest = try await transport.offer(scratch + "/snapshot", manifest)
+        try await log.publish(manifest)
+        options.logger.info(
+            "A snapshot was published",
+            metadata: ["holdfast.index": "\(manifest.index)", "holdfast.bytes": "\(manifest.bytes)"]
+        )
+    }
+
+    /// Trims the log if a trim is due, and records a failure.
+    ///
+    /// A failure only makes the log grow. So this member goes on leading, and tries again after 10 s.
+    private func trimWhereDue(_ log: any ReplicatedLog, _ retention: LogRetention) async throws(HoldfastError) {
+        let now = clock.source.elapsedMilliseconds
+        guard trimming.withLock({ $0.isDue(at: now) }) else { return }
+        do throws(HoldfastError) {
+            if let through = growth.withLock({ retention.trimIndex($0) }) {
+                try await log.trim(through: through)
+                growth.withLock { $0.trimmed(through: through) }
+            }
+            trimming.withLock { $0 = RetryState() }
+        } catch {
+            guard error.isOutage else { throw error }
+            guard trimming.withLock({ $0.failed(error, at: now) }) else { return }
+            options.logger.warning(
+                "The log cannot be trimmed, and grows; it is tried again",
+                metadata: ["holdfast.error": "\(error)"]
+            )
+        }
+    }
+}
+
+/// The last failure of work that is tried again after a pause.
+struct RetryState: Sendable {
+    private static let pauseMilliseconds: Int64 = 10_000
+    /// Why the last attempt failed; nil if it did not.
+    private(set) var failure: HoldfastError?
+    private var failedAt: Int64 = 0
+
+    func isDue(at elapsed: Int64) -> Bool { failure == nil || elapsed - failedAt >= Self.pauseMilliseconds }
+
+    /// Records a failure; returns true for the first one since the last success.
+    mutating func failed(_ error: HoldfastError, at elapsed: Int64) -> Bool {
+        defer { (failure, failedAt) = (error, elapsed) }
+        return failure == nil
+    }
+}
+
+/// What the leader remembers about its snapshots from one round to the next.
+struct SnapshotAttempts {
+    var retry = RetryState()
+    /// The snapshot that a member could not get, and for how many rounds.
+    private var missed: (index: UInt64, rounds: Int)?
+
+    /// After how many rounds another snapshot is made; before that, the cause may be a short failure of the network.
+    private static let roundsMax = 10
+
+    /// Whether a member needs a snapshot, and cannot use the newest one: it can be lost with its disk, or too old.
+    mutating func isMissed(_ retention: LogRetention, applied: UInt64, trimmed: UInt64) -> Bool {
+        guard let index = retention.members.compactMap(\.missingSnapshot).max(), index <= applied,
+            index == retention.snapshotIndex
+        else { return false }
+        let rounds = (missed?.index == index ? missed?.rounds ?? 0 : 0) + 1
+        missed = (index, rounds)
+        return retention.snapshot == nil || index < trimmed || rounds >= Self.roundsMax
+    }
+}

@@ -1,0 +1,78 @@
+internal import Platform
+internal import ReplayStore
+
+/// The disk space of a replica, as it reports it to the other members.
+///
+/// Applying an entry must have the same result on every replica, so a full disk can never refuse a command of the log.
+/// Instead, each replica keeps a reserve, and appends that would use it are refused before they are proposed.
+public struct ReplicaSpace: Sendable, Hashable, Codable {
+    /// The free space on the replica's file system.
+    public var freeBytes: UInt64
+    /// The size of that file system.
+    public var totalBytes: UInt64
+    /// The free space that the replica keeps for one snapshot, and for commands that do not append.
+    public var reserveBytes: UInt64
+    /// The stored size up to which all queues together may grow without using the reserve.
+    public var queueBytesMax: UInt64
+    /// Whether the disk has filled up nevertheless, so that the replica applies nothing until it gets space.
+    public var isWaiting = false
+
+    /// The most disk space that a queued byte needs: two in pages that are half full, and one in a snapshot.
+    private static let amplification: UInt64 = 3
+
+    /// `liveBytes` is the size of a snapshot, and `queueBytes` is the stored size of all queues.
+    init(free: UInt64, total: UInt64, liveBytes: UInt64, queueBytes: UInt64) {
+        (freeBytes, totalBytes) = (free, total)
+        reserveBytes = liveBytes + min(64 << 20, total / 8)
+        queueBytesMax = free > reserveBytes ? queueBytes + (free - reserveBytes) / Self.amplification : 0
+    }
+}
+
+/// Decides from the members' reports whether an append may be proposed.
+///
+/// Reports are up to a second old, but their limits refer to the size of the queues, which is equal on all replicas. So
+/// appends that were applied after a report still count against it.
+struct SpaceAdmission: Sendable {
+    /// When each member's report last changed, by this member's monotonic clock.
+    private var changes: [String: (report: Int64, seen: Int64)] = [:]
+    /// The live member with the least space.
+    private var tightest: (member: String, space: ReplicaSpace)?
+    private var liveMembers: UInt64 = 1
+    /// The bytes of this member's appends that are not applied yet.
+    private var inFlight: UInt64 = 0
+
+    /// `silence`: The time in milliseconds after which a member without a new report no longer limits appends.
+    mutating func update(_ reports: [MemberReport], now: Int64, silence: Int64) {
+        let before = changes
+        changes = [:]
+        for report in reports {
+            changes[report.member] =
+                before[report.member].flatMap { $0.report == report.at ? $0 : nil } ?? (report.at, now)
+        }
+        var live = reports.filter { now - (changes[$0.member]?.seen ?? now) <= silence }
+        // A replica that waits is like an absent one: it catches up later, as long as a majority goes on.
+        let working = live.filter { $0.space?.isWaiting != true }
+        if 2 * working.count > live.count { live = working }
+        liveMembers = UInt64(max(1, live.count))
+        tightest = live.compactMap { report in report.space.map { (member: report.member, space: $0) } }
+            .min { $0.space.queueBytesMax < $1.space.queueBytesMax }
+    }
+
+    /// Counts an append as in flight until ``release(_:)``, or refuses it.
+    mutating func admit(_ bytes: UInt64, queueBytes: UInt64) throws(HoldfastError) {
+        // The other members' appends in flight are unknown, so assume that each has as many as this one.
+        if let (member, space) = tightest, queueBytes + liveMembers * inFlight + bytes > space.queueBytesMax {
+            throw .full(
+                nil,
+                limit: "disk",
+                "The disk of replica '\(member)' is too full for this append: \(space.freeBytes >> 20) MiB are free, and "
+                    + "\(space.reserveBytes >> 20) MiB are reserved for a snapshot and for acknowledgements. "
+                    + "\(ErrorText.nothingQueued). Deliver the queued writes, or free space on that disk. Appends then "
+                    + "work again without a restart."
+            )
+        }
+        inFlight += bytes
+    }
+
+    mutating func release(_ bytes: UInt64) { inFlight -= bytes }
+}

@@ -1,0 +1,63 @@
+internal import Bytes
+internal import Platform
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+/// The state of a replica: the writer thread's copy, and the copy that readers see.
+final class ReplicaHolder: Sendable {
+    typealias Item = (entry: LogEntry, envelope: CommandEnvelope, digest: Hash128?)
+
+    /// The copy that readers see, as of the last commit.
+    struct Published: Sendable {
+        var applied: RaftRows.Applied
+        var machine: FailoverMachine?
+        var queueBytes: UInt64
+
+        init(_ state: ReplicaState) {
+            applied = state.applied
+            machine = state.failover?.committed
+            queueBytes = state.queueBytes
+        }
+    }
+
+    private let working: Lock<ReplicaState>
+    private let visible: Lock<Published>
+
+    init(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
+        let state = try ReplicaState(transaction)
+        working = Lock(state)
+        visible = Lock(Published(state))
+    }
+
+    var published: Published { visible.withLock { $0 } }
+
+    /// Discards the changes of an aborted transaction; false if the store cannot be read any more.
+    func reload(from store: ReplayStore) async -> Bool {
+        let reloaded: Void? = try? await store.transact { (transaction) throws(HoldfastError) in
+            transaction.core.failover = nil
+            let state = try ReplicaState(transaction)
+            self.working.withLock { $0 = state }
+        }
+        return reloaded != nil
+    }
+
+    func execute(_ items: [Item], _ transaction: inout StoreTransaction) throws(HoldfastError) -> [AppliedEntry] {
+        try working.withLock { (state) throws(HoldfastError) in
+            var results: [AppliedEntry] = []
+            results.reserveCapacity(items.count)
+            for item in items {
+                results.append(try state.execute(item.entry, item.envelope, digest: item.digest, &transaction))
+            }
+            transaction.touch()
+            try state.store(&transaction)
+            return results
+        }
+    }
+
+    /// Makes the applied state visible to readers; call it after the commit.
+    func publish() {
+        let published = working.withLock { Published($0) }
+        visible.withLock { $0 = published }
+    }
+}

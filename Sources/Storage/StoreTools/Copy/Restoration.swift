@@ -1,0 +1,67 @@
+internal import RegionFailover
+package import ReplayFormat
+internal import ReplayStore
+
+/// The differences between a restored store and its source.
+package struct Restoration: Sendable, Hashable {
+    /// The replicated log whose first replica the new store is.
+    package struct Log: Sendable, Hashable {
+        let cluster: [UInt8]
+        let applied: RaftRows.Applied
+
+        package init(cluster: [UInt8], applied: RaftRows.Applied) { (self.cluster, self.applied) = (cluster, applied) }
+    }
+
+    private let identity: StoreID
+    /// The new store's epoch is greater than this one and than the source's; nil keeps the epoch of the source.
+    private let epochSeen: UInt64?
+    /// Nil for a local store.
+    package var log: Log?
+    /// Whether the original may have accepted writes that the source does not have, as with every backup.
+    package var mayLackWrites = true
+
+    package init(_ identity: StoreID, epochSeen: UInt64?) { (self.identity, self.epochSeen) = (identity, epochSeen) }
+
+    func change(_ superblock: inout Superblock, of view: borrowing StoreView) throws(HoldfastError) {
+        (superblock.store, superblock.backedUp) = (identity, nil)
+        if let log {
+            superblock.mode = .replicated(cluster: log.cluster)
+            // A replica's time is that of its log. But only this row explains entries whose times are out of order.
+            if superblock.clock?.isSetBack != true { superblock.clock = nil }
+        } else if try !view.hasNoDeployment() {
+            // A local store cannot exist without a deployment.
+            superblock.mode = .local
+        }
+    }
+
+    /// The rows that the new store has in place of those that were copied to `view`.
+    func rows(replacing view: borrowing StoreView) throws(HoldfastError) -> [(
+        table: Table, key: [UInt8], fields: [UInt8]
+    )] {
+        guard try !view.hasNoDeployment() else { return [] }
+        let regions = try view.regionRows()
+        let snapshot = try MachineRows.load(regions.map(\.0), rows: try view.machineRows())
+        let machine: FailoverMachine
+        do throws(FailoverError) {
+            machine = try FailoverMachine(restoring: snapshot)
+        } catch {
+            throw HoldfastError(error)
+        }
+        var rows: [(table: Table, key: [UInt8], fields: [UInt8])] = []
+        if let log { rows.append((.raft, RaftRows.appliedKey, log.applied.encoded())) }
+        // A write-ahead log finds out from the databases which of them lack writes.
+        if mayLackWrites, !view.superblock.hasWAL {
+            for (region, var row) in regions where region != machine.actingPrimary {
+                row.needsResync = true
+                rows.append((.regions, Key.region(region), row.encoded()))
+            }
+        }
+        guard let epochSeen else { return rows }
+        let (epoch, isTooGreat) = max(epochSeen, snapshot.epoch).addingReportingOverflow(1)
+        guard !isTooGreat else {
+            throw HoldfastError(code: .invalidConfiguration, message: "No epoch is greater than \(epochSeen).")
+        }
+        rows.append((.controller, Key.controller(ControllerRows.Name.epoch.rawValue), ControllerRows.number(epoch)))
+        return rows
+    }
+}

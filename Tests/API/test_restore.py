@@ -1,0 +1,190 @@
+"""A cluster starts from a store or a backup, and a replica's backup becomes a local store."""
+
+import contextlib
+import http.client
+import itertools
+import json
+import shutil
+import signal
+import subprocess
+import threading
+from collections.abc import Iterable, Iterator
+
+import zstandard
+from harness import DEPLOYMENT, PROGRAMS, ROOT, Node, ProgramTest, tool, until, writes
+
+
+class RestoreTest(ProgramTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.enterContext(contextlib.chdir(self.directory))
+        # The keys of the acknowledged writes, in the order of their acknowledgements.
+        self.ledger: list[str] = []
+        self.numbers = itertools.count(1000)
+
+    def restore(self, *words: object, wrapper: Iterable[str] = ()) -> subprocess.CompletedProcess[str]:
+        command = [*wrapper, PROGRAMS / "holdfast-node", "restore", *map(str, words), "--etcd", self.etcd]
+        return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+
+    def succeeds(self, outcome: subprocess.CompletedProcess[str]) -> str:
+        self.assertEqual(outcome.returncode, 0, outcome.stderr)
+        return outcome.stdout
+
+    def cluster(self, *options: object) -> list[Node]:
+        """Starts the empty replicas first: they must not begin without the restored state."""
+        nodes = [self.replica(*options, name=name) for name in ["r3", "r2", "r1"]]
+        until(lambda: all(node.ask("GET", "/ready").status == 200 for node in nodes))
+        return nodes
+
+    @contextlib.contextmanager
+    def load(self, nodes: list[Node]) -> Iterator[None]:
+        """Appends through the nodes in turn, until the block has ended and has stopped them."""
+
+        def append() -> None:
+            with contextlib.suppress(OSError, http.client.HTTPException, AssertionError):
+                for node, number in zip(itertools.cycle(nodes), self.numbers):
+                    node.post("/append?region=eu", {"key": f"k{number}", "value": "v" * (number % 700)})
+                    self.ledger.append(f"k{number}")
+
+        client, start = threading.Thread(target=append), len(self.ledger)
+        client.start()
+        until(lambda: len(self.ledger) > start + 30)
+        yield
+        client.join()
+
+    def test_from_one_node_to_replicas_and_back_from_the_loss_of_all_machines(self) -> None:
+        local = self.local()
+        local.post("/configure", DEPLOYMENT | {"leaseMs": 200})
+        local.post("/append?region=ap", writes([1, 2, 3]))
+        local.park("ap", 1)
+        local.post("/limits?region=ap", {"entries": 5000})
+        local.post("/replay?region=eu", {"batchEntries": 7})
+        with self.load([local]):
+            self.assertEqual(self.restore("local", "--to", "r1").returncode, 75)
+            local.stop()
+        self.assertIn("has moved", self.succeeds(self.restore("local", "--to", "r1")))
+        refused = tool("append", "local", "--region", "eu", stdin=writes([9]))
+        self.assertNotEqual(refused.returncode, 0)
+        self.assertIn(f"etcd at {self.etcd}", refused.stderr)
+
+        nodes = self.cluster()
+        self.assertEqual([row["needsResync"] for row in nodes[0].get("/status").json["regions"]], [False] * 3)
+        nodes[0].post("/heartbeat?region=us")
+        with self.load(nodes):
+            in_backup = list(self.ledger)
+            self.succeeds(tool("backup", nodes[0].url, "--to", "backup"))
+            seen = nodes[1].post("/fail?region=us&to=eu&force=true").json["epoch"]
+            for node in nodes:
+                node.stop()
+        self.lose_etcd()
+        for node in nodes:
+            shutil.rmtree(node.directory)
+
+        self.assertEqual(self.restore("backup", "--to", "r1").returncode, 64)
+        self.assertIn("resynchronisation: ap, eu", self.succeeds(self.restore("backup", "--to", "r1", "--epoch", seen)))
+        receiver = self.receiver()
+        nodes = self.cluster("--region", f"eu={receiver.url}")
+        for node in nodes:
+            self.assertEqual(node.post("/lead?region=eu&process=1").json["validMs"], 0)
+            self.assertEqual(node.ask("POST", f"/lead?region=us&process=1&epoch={seen}").status, 409)
+            self.assertEqual(node.post("/lead?region=us&process=1").json["epoch"], seen + 1)
+            self.assertEqual([line["key"] for line in node.get("/dlq?region=ap").lines], ["k1"])
+            self.assertEqual(node.get("/limits?region=ap").json["entries"], 5000)
+            self.assertEqual(node.get("/replay?region=eu").json["batchEntries"], 7)
+            self.assertEqual(node.post("/append?region=ap", writes([2])).json[0]["accepted"], 0)
+        nodes[0].post("/append?region=eu", {"key": "k999999", "value": "after the restore"})
+        until(lambda: nodes[0].queue("eu")["entries"] == 0)
+        received = list(dict.fromkeys(key for key, _ in receiver.received))
+        self.assertEqual([key for key in received if key in in_backup], in_backup)
+        self.assertEqual(received, sorted(received, key=lambda key: int(key[1:])))
+        digest = nodes[0].post("/check-digest").json
+        self.assertEqual(
+            {node.get(f"/digest?index={digest['index']}").json["digest"] for node in nodes}, {digest["digest"]}
+        )
+
+        self.succeeds(tool("restore", "backup", "--to", "back", "--epoch", seen + 1, "--yes"))
+        self.succeeds(tool("check", "back", "--level", "deep"))
+        back = self.local(name="back")
+        back.post("/append?region=eu", {"key": "k", "value": "v"})
+        self.assertGreater(back.queue("eu")["entries"], len(in_backup))
+
+    def test_the_history_and_a_stopped_replica_start_a_new_log(self) -> None:
+        old = self.replica(name="old")
+        old.post("/configure", DEPLOYMENT)
+        old.post("/switchover?region=eu&reason=drill")
+        old.post("/append?region=ap", writes([1]))
+        self.assertEqual(self.restore("old", "--to", "r1", "--prefix", "new/", "--epoch", 2).returncode, 75)
+        old.stop(signal.SIGTERM)
+        taken = self.restore("old", "--to", "r1", "--epoch", 2)
+        self.assertIn("There is a log", taken.stderr)
+        self.assertFalse((self.directory / "r1").exists())
+        self.succeeds(self.restore("old", "--to", "r1", "--prefix", "new/", "--epoch", 2))
+        self.assertIn("There is a log", self.restore("old", "--to", "r2", "--prefix", "new/", "--epoch", 2).stderr)
+        node = self.replica("--prefix", "new/")
+        self.assertIn("drill", node.get("/history").text)
+        self.assertEqual((node.get("/lead").json["epoch"], node.queue("ap")["entries"]), (3, 1))
+
+    def test_stores_of_earlier_releases_and_with_every_feature_move_into_a_cluster(self) -> None:
+        fixtures = ROOT / "Tests/Compatibility/Fixtures/version-1"
+        for name in ["release-5cb0fed-killed", "release-8fc8c58-closed", "leases", "queues", "replicated", "wal"]:
+            with self.subTest(name):
+                (self.directory / name).mkdir()
+                shutil.copy(fixtures / name / "LOCK", name)
+                for packed in (fixtures / name).glob("*.zst"):
+                    file, size, _ = packed.name.rsplit(".", 2)
+                    (self.directory / name / file).write_bytes(zstandard.decompress(packed.read_bytes(), int(size)))
+                reads = [["records", "--values", "base64"], ["dlq", "export"], ["lost"]]
+                expected = [self.succeeds(tool(*words, name)) for words in reads]
+                self.succeeds(self.restore(name, "--to", f"{name}-1", "--prefix", f"{name}/", "--epoch", 1))
+                self.assertEqual([self.succeeds(tool(*words, f"{name}-1")) for words in reads], expected)
+                first, second = (self.replica("--prefix", f"{name}/", name=f"{name}-{number}") for number in [1, 2])
+                for row in second.get("/state").json["regions"]:
+                    second.post(f"/drain?region={row['region']}")
+                digest = first.post("/check-digest").json
+                self.assertEqual(second.get(f"/digest?index={digest['index']}").json["digest"], digest["digest"])
+                for node in first, second:
+                    self.assertEqual(node.stop(signal.SIGTERM), 0)
+                self.succeeds(tool("check", second.directory, "--level", "deep"))
+
+    def test_refuses_a_limit_that_would_drop_entries_on_replicas(self) -> None:
+        tool("init", "s", "--local", "us", "--regions", "us,eu")
+        self.succeeds(tool("region", "limits", "s", "eu", "--bytes", 10_000, "--overflow", "dropOldest", "--yes"))
+        self.succeeds(tool("append", "s", "--region", "eu", stdin=writes([1, 2], value="v" * 20_000)))
+        self.assertIn("would drop entries of region 'eu'", self.restore("s", "--to", "r1").stderr)
+        self.succeeds(tool("region", "limits", "s", "eu", "--bytes", 50_000))
+        self.assertIn("has 2 queued writes", self.succeeds(self.restore("s", "--to", "r1")))
+
+    def test_another_backup_is_not_taken_for_a_repetition(self) -> None:
+        tool("init", "s", "--local", "us", "--regions", "us,eu")
+        for number in 1, 2:
+            tool("append", "s", "--region", "eu", stdin=writes([number]))
+            tool("backup", "s", "--to", f"b{number}")
+        outcomes = [self.restore(backup, "--to", "r1", "--epoch", 1).returncode for backup in ["b1", "b1", "b2"]]
+        self.assertEqual(outcomes, [0, 0, 65])
+
+    def test_a_killed_restore_can_be_repeated_and_loses_no_write(self) -> None:
+        if subprocess.run(["strace", "-o", "/dev/null", "true"], check=False).returncode != 0:
+            self.skipTest("This needs ptrace.")
+        for step in itertools.count(1, 2):
+            store, words = f"s{step}", ["--to", f"r{step}", "--prefix", f"log{step}/"]
+            tool("init", store, "--local", "us", "--regions", "us,eu")
+            tool("append", store, "--region", "eu", stdin=writes([1]))
+            kill = [
+                "strace",
+                "-f",
+                "-o",
+                "/dev/null",
+                "-e",
+                "trace=fsync",
+                "-e",
+                f"inject=fsync:signal=KILL:when={step}",
+            ]
+            killed = self.restore(store, *words, wrapper=kill).returncode != 0
+            # The store either refuses this write, or the cluster gets it.
+            count = 1 + (tool("append", store, "--region", "eu", stdin=writes([2])).returncode == 0)
+            self.assertIn("has moved", self.succeeds(self.restore(store, *words)))
+            queues = [json.loads(line) for line in self.succeeds(tool("queues", f"r{step}")).splitlines()]
+            self.assertEqual(sum(queue["entries"] for queue in queues), count, step)
+            if not killed:
+                self.assertEqual((step > 4, count), (True, 1))
+                return

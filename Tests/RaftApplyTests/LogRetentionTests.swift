@@ -1,0 +1,63 @@
+import Testing
+
+@testable import RaftApply
+
+@Suite("The cost of a backlog in snapshots and in the log") struct LogRetentionTests {
+    /// A leader whose queue grows by one entry of 1 MiB in each round of maintenance.
+    private struct Backlog {
+        private static let command = [UInt8](repeating: 0, count: 1 << 20)
+
+        private var growth = LogGrowth()
+        private(set) var snapshot: SnapshotManifest?
+        private(set) var snapshotMiB: UInt64 = 0
+        private(set) var logMiBMax: UInt64 = 0
+        var trimmedThrough: UInt64 { growth.trimmedThrough }
+
+        /// `synced`: The index that each member has on disk, for the log's last index.
+        init(mebibytes: UInt64, synced: (UInt64) -> [UInt64]) {
+            for index in 1...mebibytes {
+                growth.add([LogEntry(index: index, command: Self.command)])
+                let members = synced(index).map { MemberReport(member: "r", syncedIndex: $0) }
+                var retention = LogRetention(
+                    options: ReplicaOptions(name: "r"),
+                    members: members,
+                    hasTransport: true,
+                    snapshot: snapshot
+                )
+                if retention.isSnapshotDue(growth, liveBytes: index << 20) {
+                    snapshot = SnapshotManifest(
+                        cluster: "",
+                        index: index,
+                        term: 0,
+                        digest: "",
+                        bytes: index << 20,
+                        checksum: ""
+                    )
+                    (retention.snapshot, snapshotMiB) = (snapshot, snapshotMiB + index)
+                    growth.snapshotTaken()
+                }
+                if let through = retention.trimIndex(growth) { growth.trimmed(through: through) }
+                logMiBMax = max(logMiBMax, index - growth.trimmedThrough)
+            }
+        }
+    }
+
+    @Test(
+        "snapshots cost at most twice the backlog, and the log stays bounded",
+        arguments: [200, 600, 2048, 8192] as [UInt64]
+    )
+    func proportional(mebibytes: UInt64) {
+        for third in [{ $0 }, { _ in 0 }] as [(UInt64) -> UInt64] {
+            let backlog = Backlog(mebibytes: mebibytes) { [$0, $0, third($0)] }
+            #expect((1...2 * mebibytes).contains(backlog.snapshotMiB))
+            #expect(backlog.logMiBMax <= 64 + 256)
+        }
+    }
+
+    @Test("the log keeps what only one disk has, until a snapshot has it", arguments: [[], [0, 0]] as [[UInt64]])
+    func alone(others: [UInt64]) throws {
+        let backlog = Backlog(mebibytes: 2048) { [$0] + others }
+        #expect(backlog.trimmedThrough <= (try #require(backlog.snapshot)).index)
+        #expect(backlog.logMiBMax <= 64 + 256)
+    }
+}

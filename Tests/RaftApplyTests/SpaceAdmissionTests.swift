@@ -1,0 +1,58 @@
+import ReplayStore
+import Testing
+
+@testable import RaftApply
+
+@Suite("Which appends the replicas' disks admit") struct SpaceAdmissionTests {
+    private static func report(_ member: String, at time: Int64, queueBytesMax: UInt64, isWaiting: Bool = false)
+        -> MemberReport
+    {
+        var report = MemberReport(member: member, syncedIndex: 0, at: time)
+        report.space = ReplicaSpace(free: 0, total: 0, liveBytes: 0, queueBytes: 0)
+        report.space?.queueBytesMax = queueBytesMax
+        report.space?.isWaiting = isWaiting
+        return report
+    }
+
+    private static func admits(_ admission: SpaceAdmission, _ bytes: UInt64, queued: UInt64 = 0) -> Bool {
+        var copy = admission
+        return (try? copy.admit(bytes, queueBytes: queued)) != nil
+    }
+
+    @Test("appends since the last report and appends in flight count against the fullest disk") func counting() throws {
+        var admission = SpaceAdmission()
+        admission.update(
+            [Self.report("a", at: 1, queueBytesMax: 900), Self.report("b", at: 1, queueBytesMax: 100)],
+            now: 0,
+            silence: 10
+        )
+        #expect(Self.admits(admission, 40, queued: 60) && !Self.admits(admission, 41, queued: 60))
+        try admission.admit(30, queueBytes: 0)
+        #expect(Self.admits(admission, 40) && !Self.admits(admission, 41))
+        admission.release(30)
+        #expect(Self.admits(admission, 100))
+    }
+
+    @Test("a member limits appends only while it reports, whatever its clock says") func silent() {
+        var admission = SpaceAdmission()
+        for (now, time, isAdmitted) in [(0, -500, false), (10, -500, false), (11, -500, true), (12, -499, false)]
+            as [(Int64, Int64, Bool)]
+        {
+            admission.update(
+                [Self.report("a", at: now, queueBytesMax: 900), Self.report("b", at: time, queueBytesMax: 0)],
+                now: now,
+                silence: 10
+            )
+            #expect(Self.admits(admission, 1) == isAdmitted, "at \(now)")
+        }
+    }
+
+    @Test("a majority goes on without replicas that wait for space", arguments: [1, 2]) func waiting(count: Int) {
+        var admission = SpaceAdmission()
+        let reports = (0..<3).map {
+            Self.report("r\($0)", at: 0, queueBytesMax: $0 < count ? 0 : 900, isWaiting: $0 < count)
+        }
+        admission.update(reports, now: 0, silence: 10)
+        #expect(Self.admits(admission, 1) == (count == 1))
+    }
+}

@@ -1,0 +1,98 @@
+#if Server
+import ArgumentParser
+import Foundation
+import Holdfast
+import Logging
+import Platform
+import RaftApply
+import TextFormats
+#if Etcd
+import EtcdLog
+#endif
+
+/// Creates a new cluster with the content of a store or a backup.
+struct Restore: AsyncParsableCommand {
+    static let configuration = CommandConfiguration(
+        abstract: "Start a new cluster from a store or a backup.",
+        discussion: """
+            This writes the directory of the first replica, and creates the log under an empty prefix in etcd. The cluster \
+            keeps the queues, dead letters, identities, settings and history, and gets a higher epoch. Afterwards, start one \
+            replica with that directory and the others with empty ones. If the command is interrupted, run it again.
+
+            A local store must be closed. It moves into the cluster, and refuses changes from then on. A backup or a \
+            replica's directory is not changed. It can lack later writes, so every region but the acting primary is marked \
+            as needing a resynchronisation, unless the deployment has a write-ahead log.
+
+            Examples:
+              holdfast-node restore ./data --to ./r1 --etcd 127.0.0.1:2379
+              holdfast-node restore ./backup --to ./r1 --etcd 127.0.0.1:2379 --prefix holdfast-2/ --epoch 7
+            """
+    )
+
+    @Argument(help: "A closed store, a backup, or the directory of a stopped replica.", completion: .directory)
+    var source: String
+    @Option(help: "The directory of the first replica; created if it is missing.", completion: .directory)
+    var to: String
+    @Option(
+        help: ArgumentHelp(
+            "The highest epoch that any region or receiver has seen; required unless the source is a local store.",
+            valueName: "number"
+        )
+    )
+    var epoch: UInt64?
+    @OptionGroup(title: "The new log")
+    var etcd: EtcdOptions
+
+    func validate() throws {
+        guard etcd.etcd != nil else {
+            throw ValidationError("Name etcd's members with --etcd. To restore a local store, use 'holdfast restore'.")
+        }
+        guard !source.isEmpty, !to.isEmpty else { throw ValidationError("A directory has no name: give a path.") }
+        guard !FileSystem.exists(to + "/" + DataFile.name) else {
+            throw ValidationError("'\(printable(to))' has a local store. Give the replica a new directory with --to.")
+        }
+    }
+
+    #if Etcd
+    func run() async throws {
+        let outcome: ClusterRestore.Outcome
+        do {
+            outcome = try await restore(etcd.etcd ?? "")
+        } catch let error as HoldfastError {
+            let isTemporary = [.inUse, .logUnavailable, .outcomeUnknown].contains(error.code)
+            let code: Int32 = isTemporary ? 75 : error.code == .invalidConfiguration ? 64 : 65
+            throw ExitCode(code, reporting: "\(error)" + (isTemporary ? " Then run this command again." : ""))
+        }
+        var lines = [
+            "The new cluster has \(outcome.entries) queued writes. Its acting primary is \(outcome.actingPrimary), in epoch \(outcome.epoch)."
+        ]
+        if outcome.hasMoved { lines.append("'\(source)' has moved into the cluster, and refuses changes.") }
+        if !outcome.needsResync.isEmpty {
+            let regions = outcome.needsResync.map(\.rawValue).joined(separator: ", ")
+            lines.append("These regions may lack writes, and need a resynchronisation: \(regions).")
+        }
+        lines.append(
+            "Start one replica with '\(to)' and the others with empty directories, all with this --etcd and --prefix."
+        )
+        lines.append("Keep '\(source)' until 'holdfast-node status' shows that they have caught up.")
+        print(lines.map { printable($0) }.joined(separator: "\n"))
+    }
+
+    private func restore(_ endpoints: String) async throws -> ClusterRestore.Outcome {
+        let log = try EtcdLog(etcd.configuration(endpoints), logger: .silent)
+        let origin = FileSystem.exists(source + "/replica") ? source + "/replica" : source
+        do {
+            let restore = try ClusterRestore(of: origin, to: to + "/replica", epochSeen: epoch, log)
+            let outcome = try await restore.run()
+            await log.close()
+            return outcome
+        } catch {
+            await log.close()
+            throw error
+        }
+    }
+    #else
+    func run() throws { throw ValidationError("This was built without etcd. Build it with --traits Etcd.") }
+    #endif
+}
+#endif
