@@ -10,7 +10,7 @@ struct RemoteNode: ServiceConnection {
     /// The subcommands that work on a store's files, or that need a lasting connection.
     private static let localVerbs = [
         "init", "load", "digest", "diff", "check", "compact", "restore", "recover", "upgrade", "replay",
-        "drain",
+        "drain", "crashtest",
     ]
 
     private let url: String
