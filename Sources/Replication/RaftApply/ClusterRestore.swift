@@ -201,7 +201,7 @@ package struct ClusterRestore: Sendable {
             throw .invalid(
                 field: "limits",
                 "Replicas count uncompressed bytes, so they would drop entries of region '\(queue.region)', whose queue has "
-                    + "\(queue.rawBytes). Nothing was changed. Raise its limit with 'holdfast region limits' first."
+                    + "\(queue.rawBytes). Nothing was changed. Raise that region's limit in bytes first."
             )
         }
         // A replica takes a gap for damage of its own disk, and all replicas would have it.

@@ -52,8 +52,10 @@ import Testing
         let directory = try TemporaryDirectory()
         let (path, copy) = (directory.appending("store"), directory.appending("copy"))
         try fixture.copy(to: path)
-        let before = try rows(path)
+        var before = try rows(path)
         #expect(name != "replicated" || before["raft"]?.isEmpty == false)
+        // A restored store is a local one, which belongs to no log.
+        if way == .restore { before["raft"] = nil }
         let words =
             switch way {
             case .compact: ["compact", path, "--to", copy, "--yes"]

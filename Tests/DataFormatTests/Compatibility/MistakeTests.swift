@@ -64,7 +64,8 @@ import Testing
         let needed: [Table] = name == "left" ? [.lost, .history] : [.raft]
         #expect(Set(pairs.keys).isSuperset(of: [.superblock, .regions, .controller] + needed))
         #expect(name != "left" || pairs.keys.contains { if case .dead = $0 { true } else { false } })
-        for (table, wanted) in pairs {
+        // A restored store is a local one, which belongs to no log.
+        for (table, wanted) in pairs where table != .raft || way != .restore {
             for isLeftOut in [true, false] {
                 let place: Comment = "\(table.name), \(isLeftOut ? "left out" : "changed")"
                 let isMade = Lock(false)
