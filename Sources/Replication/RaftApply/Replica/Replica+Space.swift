@@ -38,11 +38,13 @@ extension Replica {
     }
 
     /// Throws unless a copy of the store fits on the disk; a failed attempt would take the space for acknowledgements.
-    package func checkRoomForSnapshot() async throws(HoldfastError) {
+    ///
+    /// `isCompaction`: Whether the copy replaces the store, so that it may use that space for a moment.
+    package func checkRoomForSnapshot(isCompaction: Bool = false) async throws(HoldfastError) {
         let live = try await stateMachine.store.pageBytes().live
-        guard let space = space(liveBytes: live), space.freeBytes < live + (space.reserveBytes - live) / 2 else {
-            return
-        }
+        guard let space = space(liveBytes: live) else { return }
+        let margin = isCompaction ? 0 : (space.reserveBytes - live) / 2
+        guard space.freeBytes < live + margin else { return }
         throw .full(
             nil,
             limit: "disk",
@@ -87,7 +89,7 @@ extension Replica {
     func compact(_ trigger: inout CompactionTrigger) async {
         let old: ReplayStore
         do {
-            try await checkRoomForSnapshot()
+            try await checkRoomForSnapshot(isCompaction: true)
             wantsCompaction.withLock { $0 = true }
             guard !isLeading else { return }
             defer { wantsCompaction.withLock { $0 = false } }
