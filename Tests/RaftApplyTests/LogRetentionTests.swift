@@ -1,8 +1,9 @@
+import TestSupport
 import Testing
 
 @testable import RaftApply
 
-@Suite("The cost of a backlog in snapshots and in the log") struct LogRetentionTests {
+@Suite("The cost of a backlog in snapshots and in the log", .throttled) struct LogRetentionTests {
     /// A leader whose queue grows by one entry of 1 MiB in each round of maintenance.
     private struct Backlog {
         private static let command = [UInt8](repeating: 0, count: 1 << 20)

@@ -1,9 +1,10 @@
 import ReplayStore
+import TestSupport
 import Testing
 
 @testable import RaftApply
 
-@Suite("Which appends the replicas' disks admit") struct SpaceAdmissionTests {
+@Suite("Which appends the replicas' disks admit", .throttled) struct SpaceAdmissionTests {
     private static func report(_ member: String, at time: Int64, queueBytesMax: UInt64, isWaiting: Bool = false)
         -> MemberReport
     {
