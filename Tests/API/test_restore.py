@@ -154,13 +154,18 @@ class RestoreTest(ProgramTest):
         self.succeeds(tool("region", "limits", "s", "eu", "--bytes", 50_000))
         self.assertIn("has 2 queued writes", self.succeeds(self.restore("s", "--to", "r1")))
 
-    def test_another_backup_is_not_taken_for_a_repetition(self) -> None:
+    def test_only_the_same_restore_counts_as_a_repetition(self) -> None:
         tool("init", "s", "--local", "us", "--regions", "us,eu")
         for number in 1, 2:
             tool("append", "s", "--region", "eu", stdin=writes([number]))
             tool("backup", "s", "--to", f"b{number}")
         outcomes = [self.restore(backup, "--to", "r1", "--epoch", 1).returncode for backup in ["b1", "b1", "b2"]]
         self.assertEqual(outcomes, [0, 0, 65])
+        # Once the replica has run, its directory cannot start another log.
+        node = self.replica()
+        node.post("/append?region=eu", writes([3]))
+        node.stop(signal.SIGTERM)
+        self.assertIn("has a replica", self.restore("b1", "--to", "r1", "--epoch", 1, "--prefix", "other/").stderr)
 
     def test_a_killed_restore_can_be_repeated_and_loses_no_write(self) -> None:
         if subprocess.run(["strace", "-o", "/dev/null", "true"], check=False).returncode != 0:

@@ -96,6 +96,10 @@ package struct ClusterRestore: Sendable {
             .clock
         let now = max(reading.wall, storeTime.now(reading.elapsed))
         var store = try directory.current()
+        // If the log of an earlier restore was lost, its identity must not return: other replicas still have that history.
+        if existing == nil, let store, try Self.appliedIndex(directory.store(store)) != Self.baseIndex {
+            throw directoryIsUsed
+        }
         // A local store that is not marked yet may have changed since an earlier attempt.
         if existing == nil, store == nil || found.isLocalStore {
             let name = try directory.nextName()
@@ -147,14 +151,7 @@ package struct ClusterRestore: Sendable {
         guard names.contains(where: { $0 != Self.record + ".new" }) else { return nil }
         let line = try ReplicaDirectory(destination).text(of: Self.record, atMost: 1024) ?? ""
         let digits = Array(line.prefix { $0 != " " })
-        guard line == "\(String(digits)) \(request)\n" else {
-            throw HoldfastError(
-                code: .alreadyExists,
-                message:
-                    "'\(destination)' has a replica, or a restore with another source or epoch. Nothing was changed. Choose "
-                    + "a new directory."
-            )
-        }
+        guard line == "\(String(digits)) \(request)\n" else { throw directoryIsUsed }
         return stride(from: 1, to: digits.count, by: 2).compactMap { UInt8(String(digits[($0 - 1)...$0]), radix: 16) }
     }
 
@@ -170,6 +167,12 @@ package struct ClusterRestore: Sendable {
                 queues: rows.map { QueueStatistics($0.0, $0.1) },
                 movedTo: try view.movedTo()
             )
+        }
+    }
+
+    private static func appliedIndex(_ path: String) throws(HoldfastError) -> UInt64 {
+        try StoreReader.open(path).look { (view) throws(HoldfastError) in
+            try RaftRows.Applied.read(try view.row(RaftRows.appliedKey, in: .raft)).index
         }
     }
 
@@ -211,6 +214,15 @@ package struct ClusterRestore: Sendable {
             message:
                 "The queue of region '\(queue.region)' in '\(source)' has a gap from a recovery, which replicas cannot skip. "
                 + "Nothing was changed. Deliver that queue from a local store first."
+        )
+    }
+
+    private var directoryIsUsed: HoldfastError {
+        HoldfastError(
+            code: .alreadyExists,
+            message:
+                "'\(destination)' has a replica, or a restore with another source or epoch. Nothing was changed. Choose "
+                + "a new directory."
         )
     }
 
