@@ -14,7 +14,7 @@ import Testing
         private(set) var logMiBMax: UInt64 = 0
         var trimmedThrough: UInt64 { growth.trimmedThrough }
 
-        /// `synced`: The index that each member has on disk, for the log's last index.
+        /// `synced`: Maps the log's last index to the index that each member has synced to disk.
         init(mebibytes: UInt64, synced: (UInt64) -> [UInt64]) {
             for index in 1...mebibytes {
                 growth.add([LogEntry(index: index, command: Self.command)])

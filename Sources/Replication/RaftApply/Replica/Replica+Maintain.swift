@@ -8,7 +8,7 @@ extension Replica {
     /// What the maintenance remembers from one round to the next.
     private struct Rounds {
         var number = 0
-        /// The last index whose effects are on the disk.
+        /// The highest applied log index that has been synced to disk.
         var synced: UInt64
         var compaction = CompactionTrigger()
         let fullDisk = Seldom()

@@ -32,7 +32,7 @@ public struct ReplicaOptions: Sendable {
     /// How many applied entries are kept in the log at least, for members that were away for a moment; 4,096 by
     /// default.
     ///
-    /// Of large entries, only as many as fit into 64 MiB are kept.
+    /// The log keeps fewer entries if their total size would exceed 64 MiB.
     public var logRetainedEntries: UInt64 = 4096
     /// The executor of the tasks that apply entries; nil, the default, for the global one.
     ///

@@ -50,7 +50,7 @@ struct SpaceAdmission: Sendable {
                 before[report.member].flatMap { $0.report == report.at ? $0 : nil } ?? (report.at, now)
         }
         var live = reports.filter { now - (changes[$0.member]?.seen ?? now) <= silence }
-        // A replica that waits is like an absent one: it catches up later, as long as a majority goes on.
+        // Ignore replicas that are out of disk space while a majority is healthy: they catch up from the log later.
         let working = live.filter { $0.space?.isWaiting != true }
         if 2 * working.count > live.count { live = working }
         liveMembers = UInt64(max(1, live.count))

@@ -15,7 +15,7 @@ extension StoreTransaction {
 }
 
 extension StoreView {
-    /// The cluster into which the store has moved; nil if it has not.
+    /// The cluster that this store was migrated to; nil if it was not migrated.
     package func movedTo() throws(HoldfastError) -> String? {
         try row(movedKey, in: .superblock).map { String(decoding: $0, as: UTF8.self) }
     }

@@ -29,7 +29,7 @@ package struct Restoration: Sendable, Hashable {
             // A replica's time is that of its log. But only this row explains entries whose times are out of order.
             if superblock.clock?.isSetBack != true { superblock.clock = nil }
         } else if try !view.hasNoDeployment() {
-            // A local store cannot exist without a deployment.
+            // A replica that was never configured keeps its mode, because a local store needs a configuration.
             superblock.mode = .local
         }
     }
@@ -49,7 +49,7 @@ package struct Restoration: Sendable, Hashable {
         }
         var rows: [(table: Table, key: [UInt8], fields: [UInt8])] = []
         if let log { rows.append((.raft, RaftRows.appliedKey, log.applied.encoded())) }
-        // A write-ahead log finds out from the databases which of them lack writes.
+        // With write-ahead replication, no region is marked: each database reports its own log position instead.
         if mayLackWrites, !view.superblock.hasWAL {
             for (region, var row) in regions where region != machine.actingPrimary {
                 row.needsResync = true
