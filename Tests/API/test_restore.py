@@ -108,6 +108,11 @@ class RestoreTest(ProgramTest):
         back.post("/append?region=eu", {"key": "k", "value": "v"})
         self.assertGreater(back.queue("eu")["entries"], len(in_backup))
 
+    def test_a_running_replica_is_refused_as_in_use_also_if_its_files_have_no_deployment(self) -> None:
+        self.replica(name="old")
+        refused = self.restore("old", "--to", "r1", "--prefix", "new/", "--epoch", 2)
+        self.assertEqual(refused.returncode, 75, refused.stderr)
+
     def test_the_history_and_a_stopped_replica_start_a_new_log(self) -> None:
         old = self.replica(name="old")
         old.post("/configure", DEPLOYMENT)

@@ -68,11 +68,12 @@ package struct ClusterRestore: Sendable {
     }
 
     package func run() async throws(HoldfastError) -> Outcome {
-        var found = try Self.read(source)
-        if found.superblock.backedUp == nil {
-            guard try StoreReservation.make(source, Patience(milliseconds: 0)) else { throw inUse }
-            found = try Self.read(source)
+        // Lock the source before judging its content, because the files of a running replica lag behind its log.
+        let isBackup = try StoreReader.open(source).look { (view) throws(HoldfastError) in
+            view.superblock.backedUp != nil
         }
+        if !isBackup, try !StoreReservation.make(source, Patience(milliseconds: 0)) { throw inUse }
+        let found = try Self.read(source)
         let request = "\(found.name) above epoch \(max(epochSeen ?? 0, found.machine.epoch))"
         let (recorded, existing) = (try recordedIdentity(for: request), try await log.existingIdentity())
         guard existing == nil || existing == recorded else { throw logExists }
