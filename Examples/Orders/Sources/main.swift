@@ -1,6 +1,7 @@
 // orders REGION DIRECTORY REGION=URL...: one region of a service. The first region leads first; the last has the store.
 import Foundation
 import GRDB
+import HTTPTypes
 import Holdfast
 import HoldfastHTTP
 import Hummingbird
@@ -68,14 +69,22 @@ router.put("orders/:id") { [service, database, urls, region] request, context ->
 router.get("orders") { [database] _, _ in try await database.read { try Order.fetchAll($0) } }
 
 // The two routes between the regions. In production, let only your own regions reach them.
-router.post("writes") { [database] request, _ -> HTTPResponse.Status in
-    let entries = try [QueueEntry](jsonLines: try await request.body.collect(upTo: 32 << 20).readableBytesView)
-    try await database.write { db in
-        try AppliedTable.apply(entries.map(\.write), query: { try String.fetchAll(db, sql: $0) }) { new in
-            for write in new { try JSONDecoder().decode(Order.self, from: Data(write.value)).insert(db) }
+router.post("writes") { [service, database] request, _ -> Response in
+    let body = try await request.body.collect(upTo: 32 << 20).readableBytesView
+    let result = try await service.receive(headers: request.headers.map { ($0.name.rawName, $0.value) }, body: body) {
+        entries in
+        try await database.write { db in
+            try AppliedTable.apply(entries.map(\.write), query: { try String.fetchAll(db, sql: $0) }) { new in
+                for write in new { try JSONDecoder().decode(Order.self, from: Data(write.value)).insert(db) }
+            }
         }
     }
-    return .noContent
+    var response = Response(
+        status: .init(code: result.status),
+        body: .init(byteBuffer: ByteBuffer(string: result.body))
+    )
+    for (name, value) in result.headers { if let name = HTTPField.Name(name) { response.headers[name] = value } }
+    return response
 }
 router.post("link") { [service] request, _ in
     ByteBuffer(bytes: await service.answer(try await request.body.collect(upTo: 32 << 20).readableBytesView))

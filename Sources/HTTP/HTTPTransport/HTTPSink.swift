@@ -2,6 +2,7 @@ internal import Curl
 public import FoundationEssentials
 public import Holdfast
 package import TextFormats
+private import Zstd
 
 /// Sends the queue of a region over HTTP: each batch is a `POST`, and is delivered once the answer is 2xx.
 ///
@@ -43,6 +44,11 @@ package import TextFormats
 ///
 /// If no connection comes about within ten seconds, the region is unreachable, and keeps its rate.
 ///
+/// ## Long links
+///
+/// A `ReplayService` lets batches grow while there is a backlog. It also compresses them, and keeps several in flight, if
+/// the receiver announces support, as `BatchReceiver` does. The article "The delivery protocol" has the headers.
+///
 /// ## Probes
 ///
 /// While the region is silent, the service sends it empty batches: a `POST` with the same headers, `Holdfast-Probe: 1`
@@ -59,8 +65,8 @@ public struct HTTPSink: ReplayTarget {
     public var url: URL { didSet { givenURL = nil } }
     /// More headers, such as `Authorization`; they are never logged.
     ///
-    /// `Content-Length`, `Holdfast-Attempt`, and `Holdfast-Epoch` and `Holdfast-Member` if they are known, always have
-    /// the sink's own values.
+    /// `Content-Length`, `Holdfast-Attempt`, `Holdfast-Stream` and `Holdfast-After` always have the sink's own values, and so
+    /// do `Holdfast-Epoch` and `Holdfast-Member` if they are known.
     public var headers: [String: String]
     /// The name of the sender, for `Holdfast-Member`.
     public var member: String?
@@ -168,7 +174,7 @@ public struct HTTPSink: ReplayTarget {
     }
 
     private func probe(by method: String) async throws -> Result<CurlAnswer, CurlError> {
-        var request = try request(method, nil, isProbe: true, body: method == "POST" ? [] : nil)
+        var request = try request(method, nil, own: ["Holdfast-Probe": "1"], body: method == "POST" ? [] : nil)
         request.silenceSecondsMax = Self.probeSecondsMax
         do throws(CurlError) {
             return .success(try await CurlClient.send(request))
@@ -193,7 +199,7 @@ public struct HTTPSink: ReplayTarget {
     /// Whether the sink itself sets a header, and so ignores the value in ``headers``.
     package func sets(_ header: String) -> Bool {
         switch header.lowercased() {
-        case "content-length", "holdfast-attempt", "holdfast-probe": true
+        case "content-length", "holdfast-attempt", "holdfast-probe", "holdfast-stream", "holdfast-after": true
         case "holdfast-epoch": epoch() != nil
         case "holdfast-member": member != nil
         default: false
@@ -204,16 +210,14 @@ public struct HTTPSink: ReplayTarget {
         _ method: String,
         _ batch: ReplayBatch?,
         type: String = "application/jsonl",
-        isProbe: Bool = false,
+        own: [String: String] = [:],
         body: [UInt8]?
-    )
-        throws -> CurlRequest
-    {
+    ) throws -> CurlRequest {
         var all: [String: String]
         do throws(TextFile.Fault) { all = try readHeaders().filter { !sets($0.key) } } catch {
             throw RegionUnavailable(error)
         }
-        if isProbe { all["Holdfast-Probe"] = "1" }
+        for (name, value) in own { all[all.name(name)] = value }
         if let batch { all["Holdfast-Attempt"] = "\(batch.attempt)" }
         if let epoch = epoch() { all["Holdfast-Epoch"] = "\(epoch)" }
         if let member { all["Holdfast-Member"] = member }
@@ -256,5 +260,35 @@ public struct HTTPSink: ReplayTarget {
 
     private struct Refused: Error, CustomStringConvertible {
         var description: String
+    }
+}
+
+extension HTTPSink: NegotiatingTarget {
+    package func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures {
+        let answer = try await answer(to: try request(batch, options))
+        let features = ReceiverFeatures(headers: answer.headers)
+        let what = "\(url.shown) answered \(answer.status)"
+        switch answer.status {
+        case 413 where batch.entries.count > 1: throw BatchDeclined(.size, "\(what): the body is too large")
+        case 415 where options.isCompressed: throw BatchDeclined(.encoding, "\(what): it does not decode zstd")
+        case 425 where options.after != nil:
+            throw BatchDeclined(.order, "\(what): it has not applied the preceding batch")
+        case 200..<300 where options.isCompressed && !features.acceptsZstd:
+            // A receiver of another version may have stored the body without decoding it.
+            throw BatchDeclined(.encoding, "\(what) to a compressed batch, but without 'Accept-Encoding: zstd'")
+        default: try judge(answer)
+        }
+        return features
+    }
+
+    private func request(_ batch: ReplayBatch, _ options: SendOptions) throws -> CurlRequest {
+        var own = [DeliveryHeader.stream: options.stream]
+        own[DeliveryHeader.after] = options.after.map { "\($0)" }
+        var body = batch.jsonLines(values: values)
+        if options.isCompressed {
+            guard let encoded = ContentCoding.encode(body) else { throw BatchDeclined(.encoding, "zstd has no memory") }
+            (body, own[DeliveryHeader.contentEncoding]) = (encoded, "zstd")
+        }
+        return try request("POST", batch, own: own, body: body)
     }
 }

@@ -212,9 +212,9 @@ package final class ControlSession: Sendable {
     private func batch(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
         -> ControlMessage
     {
-        let (region, entries, bytes, wait, interrupts) = try request.read { (members) throws(JSONError) in
+        let (region, from, entries, bytes, wait, interrupts) = try request.read { (members) throws(JSONError) in
             (
-                try members.required("region", RegionID.self),
+                try members.required("region", RegionID.self), try members.optional("from", UInt64.self),
                 min(Int(try members.optional("entries", UInt32.self) ?? 256), StoreLimits.callEntriesMax),
                 // Even as control characters in keys, these bytes fit into a message.
                 min(Int(try members.optional("bytes", UInt32.self) ?? 1 << 20), 16 << 20),
@@ -231,7 +231,7 @@ package final class ControlSession: Sendable {
             let version = target.signal.version(of: region)
             try target.store.checkUsable()
             if !interrupts { try target.store.checkClaim(region) }
-            var head = try await target.readHead(region, entriesMax: max(1, entries), bytesMax: bytes)
+            var head = try await target.readHead(region, from: from, entriesMax: max(1, entries), bytesMax: bytes)
             if entries == 0 || !interrupts && target.board.isInterrupted(region) { head.entries = QueueEntries() }
             let left = end - System.elapsedMilliseconds
             guard head.entries.isEmpty, left > 0, !Task.isCancelled else {

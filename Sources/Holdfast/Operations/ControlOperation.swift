@@ -124,7 +124,7 @@ package struct ControlOperation: Sendable {
     ]
 
     private static let replays: [String: Self] = [
-        "batch": Self(nil, ["region", "entries", "bytes", "waitMs", "interrupt"]),
+        "batch": Self(nil, ["region", "from", "entries", "bytes", "waitMs", "interrupt"]),
         "take": Self(nil, ["region", "queue", "through"]) { (request) throws(JSONError) in
             .take(try request.region(), through: try request.place("through"))
         },

@@ -23,6 +23,8 @@ final class OutboxRelay: RegionWorker {
     private let logger: Logger
     /// The last wall time at which the outbox was known not to be a copy; at first the start of the service.
     private let ownedAt = Lock(System.wallMilliseconds)
+    /// The number of writes in a call of `append`, which takes a round trip if the controller is in another region.
+    private let growth = Lock(BatchGrowth(from: OutboxTable.writesMax))
 
     init(
         _ region: RegionID,
@@ -79,8 +81,7 @@ final class OutboxRelay: RegionWorker {
             )
         }
         do {
-            return try await OutboxTable.relay(from: region, query: query) { try await append($0, others) }
-                != nil
+            return try await appendFirst()
         } catch let error as HoldfastError where error.code == .identityConflict {
             guard error.field == HoldfastError.outboxField, let first = error.identity else { throw error }
             try await OutboxRepair.renumber(first.incarnation, from: first.sequence, query: query)
@@ -90,6 +91,26 @@ final class OutboxRelay: RegionWorker {
             )
             return true
         }
+    }
+
+    /// Appends and deletes one batch, and adapts the size of the next one; returns whether the outbox may have more.
+    private func appendFirst() async throws -> Bool {
+        let started = System.elapsedMilliseconds
+        var count = 0
+        do {
+            try await OutboxTable.relay(from: region, writesMax: growth.withLock(\.entries), query: query) { writes in
+                count = writes.count
+                try await append(writes, others)
+            }
+        } catch  where count > OutboxTable.writesMax {
+            // A body limit or a full queue may refuse only the larger batch. Any other error comes again at the base size.
+            let now = System.elapsedMilliseconds
+            growth.withLock { $0.failed(count, after: now - started, at: now) }
+            return true
+        }
+        let now = System.elapsedMilliseconds
+        growth.withLock { $0.succeeded(count, after: now - started, timely: BatchGrowth.timelyMilliseconds, at: now) }
+        return count > 0
     }
 
     /// Searches the applied writes for gaps, and logs each new one; returns false if the search has failed.

@@ -155,8 +155,10 @@ public enum OutboxTable {
 
     // MARK: Relaying
 
-    /// The most writes and bytes in a call of `append`; a larger write goes alone.
-    private static let (writesMax, bytesMax) = (500, 4 << 20)
+    /// The most writes in a call of `append`, unless ``OutboxRelay`` has found that more get through.
+    static let writesMax = 500
+    /// The most bytes in a call of `append`; a larger write goes alone.
+    private static let bytesMax = 4 << 20
 
     /// Appends the first saved writes, and then deletes them from the database.
     ///
@@ -175,6 +177,16 @@ public enum OutboxTable {
     @discardableResult
     public static func relay<Receipt>(
         from origin: RegionID,
+        query: (_ statement: String) async throws -> [String],
+        append: (_ writes: [OutstandingWrite]) async throws -> Receipt
+    ) async throws -> Receipt? {
+        try await relay(from: origin, writesMax: writesMax, query: query, append: append)
+    }
+
+    @discardableResult
+    static func relay<Receipt>(
+        from origin: RegionID,
+        writesMax: Int,
         query: (_ statement: String) async throws -> [String],
         append: (_ writes: [OutstandingWrite]) async throws -> Receipt
     ) async throws -> Receipt? {
@@ -200,19 +212,20 @@ public enum OutboxTable {
 
     /// The condition for the rows that one call appends; nil if there are none.
     private static func last(of sizes: [String]) throws(HoldfastError) -> String? {
-        var (condition, bytes): (String?, Int64) = (nil, 0)
+        var (last, bytes): ([Int64]?, Int64) = (nil, 0)
         for row in sizes {
-            let numbers = row.split(separator: " ").compactMap { Int64($0) }
+            let numbers = row.utf8.split(separator: UInt8(ascii: " ")).compactMap { Int64(Substring($0)) }
             guard numbers.count == 3 else { throw .outboxTable(row) }
             bytes += numbers[2]
-            guard condition == nil || bytes <= bytesMax else { break }
-            condition = "(incarnation, sequence) <= (\(numbers[0]), \(numbers[1]))"
+            guard last == nil || bytes <= bytesMax else { break }
+            last = numbers
         }
-        return condition
+        return last.map { "(incarnation, sequence) <= (\($0[0]), \($0[1]))" }
     }
 
     private static func write(_ row: String, _ origin: RegionID) throws(HoldfastError) -> OutstandingWrite {
-        let fields = row.split(separator: " ", omittingEmptySubsequences: false)
+        // Splitting by characters would take longer than all the rest of the relay.
+        let fields = row.utf8.split(separator: UInt8(ascii: " "), omittingEmptySubsequences: false).map(Substring.init)
         guard fields.count == 6 || fields.count == 7, let incarnation = UInt64(fields[0]),
             let sequence = UInt64(fields[1]),
             let kind = UInt8(fields[2]).flatMap({ OutstandingWrite.Kind(rawValue: $0) }), let made = Int64(fields[3]),

@@ -1,6 +1,7 @@
 public import Logging
 private import Platform
 public import RegionFailover
+public import ReplayFormat
 internal import ReplayStore
 
 #if ServiceLifecycleSupport
@@ -30,6 +31,7 @@ public final class RegionService: Sendable {
     private let worker: (any RegionWorker)?
     private let home: Home?
     private let ending = QueueSignal()
+    private let receiver = BatchReceiver()
 
     /// Creates the service of the region that has the store: `local` in its configuration.
     ///
@@ -144,6 +146,17 @@ public final class RegionService: Sendable {
         }
         defer { worker?.stop.wakeUps.wake(region) }
         return try await keeper.write(waitMilliseconds: waitMilliseconds, body)
+    }
+
+    /// Handles a request with the writes of other regions, as ``BatchReceiver/receive(headers:body:apply:)`` does.
+    ///
+    /// A body has up to 32 MiB. Let only your own regions send one.
+    public func receive(
+        headers: some Sequence<(String, String)>,
+        body: some Sequence<UInt8>,
+        apply: (_ entries: [QueueEntry]) async throws -> Void
+    ) async rethrows -> BatchReceiver.Response {
+        try await receiver.receive(headers: headers, body: body, apply: apply)
     }
 
     /// Answers a message that the ``ControllerLink`` of another region has sent; an error is an answer too.

@@ -12,6 +12,7 @@ extension ReplayBatch {
 
     package func jsonLines(values: ValueForm) -> [UInt8] {
         var lines: [UInt8] = []
+        lines.reserveCapacity(entries.rawBytes / 3 * 4 + entries.count * 192)
         for entry in entries {
             entry.json(region, values).write(into: &lines)
             lines.append(UInt8(ascii: "\n"))

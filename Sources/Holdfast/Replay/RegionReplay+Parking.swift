@@ -48,6 +48,7 @@ extension RegionReplay {
         // These entries are not sent, so the pace does not apply: read as many as one transaction handles well.
         let all = try await queues.readHead(
             region,
+            from: nil,
             entriesMax: Self.followersMax,
             bytesMax: Self.followersBytesMax
         )

@@ -7,7 +7,7 @@ internal import Synchronization
 
 extension RegionReplay {
     /// One send of a batch.
-    struct Attempt {
+    struct Attempt: Sendable {
         var outcome: ReplaySend.Outcome
         var started: Int64
         var milliseconds: Int64
@@ -47,9 +47,15 @@ extension RegionReplay {
         case .delivered:
             try await acknowledge(batch, &progress)
             await delivered(batch, attempt, &progress)
+            noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
         case .unavailable(let unavailable):
             progress.attempts += 1
             missed(unavailable, isLate: attempt.milliseconds >= look.settings.timeoutMilliseconds, &progress)
+        case .declined(let declined):
+            progress.attempts += 1
+            guard declines.turn() != nil else { return }
+            let metadata = position(batch.first, declined.description, UInt64(batch.entries.count))
+            log(.notice, "The region declined a batch; it is sent again smaller, uncompressed or alone", metadata)
         case .misdirected(let reason):
             status.withLock { $0.lastError = reason }
             metrics.failed()
@@ -63,7 +69,7 @@ extension RegionReplay {
     }
 
     /// Notes that a send begins, and returns its time.
-    private func begin(_ batch: ReplayBatch, _ progress: inout Progress) -> Int64 {
+    func begin(_ batch: ReplayBatch, _ progress: inout Progress) -> Int64 {
         let count = batch.entries.count
         let repeated =
             batch.first <= progress.sentThrough ? min(batch.through, progress.sentThrough) - batch.first + 1 : 0
@@ -76,7 +82,7 @@ extension RegionReplay {
     }
 
     /// Returns a function that returns when the region is back, because a send that began before can hang long after.
-    private func interruption(_ progress: inout Progress) -> (@Sendable () async -> Void)? {
+    func interruption(_ progress: inout Progress) -> (@Sendable () async -> Void)? {
         let (region, heartbeats) = (region, queues.heartbeats)
         let known = heartbeats.version(of: region)
         progress.heartbeats = known
@@ -89,7 +95,7 @@ extension RegionReplay {
     /// Acknowledges a delivered batch, and repeats that until the store accepts it.
     ///
     /// So an error of the store does not cause the region to get the same batch again.
-    private func acknowledge(_ batch: ReplayBatch, _ progress: inout Progress) async throws(HoldfastError) {
+    func acknowledge(_ batch: ReplayBatch, _ progress: inout Progress) async throws(HoldfastError) {
         while true {
             do throws(HoldfastError) {
                 try await queues.execute(.acknowledge(region, through: batch.through, batch: batch.sent, ifEpoch: nil))
@@ -107,7 +113,7 @@ extension RegionReplay {
 
     /// Notes that a batch was delivered and acknowledged.
     func delivered(_ batch: ReplayBatch, _ attempt: Attempt, _ progress: inout Progress) async {
-        let (started, milliseconds) = (attempt.started, attempt.milliseconds)
+        let milliseconds = attempt.milliseconds
         probes?.heard()
         await queues.heard(from: region)
         progress.attempts = 0
@@ -117,24 +123,22 @@ extension RegionReplay {
         storeWorks()
         progress.pace.succeeded(entries: batch.entries.count, after: milliseconds, at: elapsed)
         metrics.delivered(milliseconds: milliseconds)
-        let (now, speed) = (queues.now, speed(of: batch, sentAt: started, &progress))
-        status.withLock { status in
-            status.entriesPerSecond =
-                status.lastDeliveredAt == nil ? speed : status.entriesPerSecond * 0.75 + speed * 0.25
-            status.lastDeliveredAt = now
-            status.lastError = nil
-        }
+        let now = queues.now
+        status.withLock { ($0.lastDeliveredAt, $0.lastError) = (now, nil) }
     }
 
-    /// The speed of a delivered batch, in entries per second.
+    /// Adds delivered entries to the moving average of the speed.
     ///
     /// If the queue was not empty, the time counts from the end of the previous batch. It includes the delay by the
     /// rate limits.
-    private func speed(of batch: ReplayBatch, sentAt started: Int64, _ progress: inout Progress) -> Double {
+    func noteSpeed(of entries: Int, sentAt started: Int64, _ progress: inout Progress) {
         let end = elapsed + progress.pace.allowance(at: elapsed).waitMilliseconds
         let milliseconds = end - min(progress.busySince ?? started, started)
         progress.busySince = end
-        return Double(batch.entries.count) * 1000 / Double(max(1, milliseconds))
+        let speed = Double(entries) * 1000 / Double(max(1, milliseconds))
+        status.withLock {
+            $0.entriesPerSecond = $0.entriesPerSecond == 0 ? speed : $0.entriesPerSecond * 0.75 + speed * 0.25
+        }
     }
 
     // MARK: Failure

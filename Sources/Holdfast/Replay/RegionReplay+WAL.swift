@@ -30,6 +30,7 @@ extension RegionReplay {
         try await report(response, through: through, wal, look, &progress)
         guard response.fits else { return progress.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
         await delivered(batch, attempt, &progress)
+        noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
     }
 
     /// Checks that the database of an idle region is at the head of the log, at most once per second (R6).

@@ -5,17 +5,19 @@ internal import ReplayFormat
 internal import ReplayStore
 internal import Synchronization
 
-/// Sends the queue of one region, in one task and one batch at a time.
+/// Sends the queue of one region, in one task.
 final class RegionReplay: Sendable {
     let queues: any ReplayQueues
     let region: RegionID
     let send: ReplaySend
     /// Asks whether the region is there; nil if the sink is a closure.
     let probes: ReplayProbes?
-    /// Exchanges the messages of a write-ahead log; nil if the sink is a closure.
+    /// Negotiates with the receiver, and exchanges the messages of a write-ahead log; nil if the sink is a closure.
     let target: (any ReplayTarget)?
     /// Limits the log messages about failed checks of the region's database.
     let unverified = Seldom()
+    /// Limits the log messages about declined batches.
+    let declines = Seldom()
     let metrics: ReplayMetrics
     let status: Lock<ReplayStatus>
     /// Whether a person or a program wants the next send without a wait.
@@ -47,6 +49,7 @@ final class RegionReplay: Sendable {
     /// The state of the replay that is kept only in memory.
     struct Progress {
         var pace: ReplayPace
+        var tuning = LinkTuning()
         /// The number of failed sends of the entries at the cursor, including those that count towards no limit.
         var attempts: UInt32 = 0
         /// The cursor at the time when ``attempts`` was counted.
@@ -92,7 +95,7 @@ final class RegionReplay: Sendable {
     }
 
     /// The longest time until a waiting replay notices new settings, in milliseconds.
-    private static let lookEveryMilliseconds: Int64 = 250
+    static let lookEveryMilliseconds: Int64 = 250
 
     /// Claims the queue, so that no other service replays it.
     func claim() throws(HoldfastError) -> QueueClaim? { try queues.ownStore?.claimQueue(region) }
@@ -199,33 +202,35 @@ final class RegionReplay: Sendable {
         guard !isWaiting(&progress) else {
             return await sleep(progress.wait.end - elapsed, afterHeartbeat: progress.heartbeats)
         }
-        let allowance = progress.pace.allowance(at: elapsed)
+        var allowance = progress.pace.allowance(at: elapsed, grownTo: grownEntries(look, progress))
         guard allowance.waitMilliseconds == 0 else { return await sleep(allowance.waitMilliseconds) }
         if progress.attemptsAt != look.row.headPosition {
             progress.attemptsAt = look.row.headPosition
             progress.attempts = look.row.attempts
         }
         // One entry is enough to find out whether a diverged database has been replaced.
-        var entriesMax = look.wal != nil && look.row.needsResync ? 1 : allowance.entries
-        if look.settings.attemptsMax != nil, look.row.headPosition <= progress.suspectThrough {
+        if look.wal != nil, look.row.needsResync { allowance.entries = 1 }
+        if isSearching(look, progress) {
             // Send half of the suspected entries: a binary search for the refused one.
-            entriesMax = min(entriesMax, max(1, Int(progress.suspectThrough - look.row.headPosition + 1) / 2))
+            let suspects = Int(progress.suspectThrough - look.row.headPosition + 1)
+            allowance.entries = min(allowance.entries, max(1, suspects / 2))
         }
-        var head = try await queues.readHead(region, entriesMax: entriesMax, bytesMax: allowance.bytes)
-        guard !head.entries.isEmpty, try await !parkFollowers(&head, look.settings, &progress) else { return }
-        let queues = queues
-        let batch = ReplayBatch(
-            region: region,
-            attempt: Int(progress.attempts) + 1,
-            head: head,
-            store: queues.ownStore,
-            claim: claim,
-            now: { queues.now }
-        )
-        try await deliver(batch, look, &progress)
+        guard var reading = try await read(from: nil, allowance, look, progress), !reading.head.entries.isEmpty,
+            try await !parkFollowers(&reading.head, look.settings, &progress)
+        else { return }
+        if let target = pipelineTarget(look) {
+            return try await pipeline(reading, to: target, claim: claim, look, &progress)
+        }
+        try await deliver(batch(of: reading.head, attempt: Int(progress.attempts) + 1, claim: claim), look, &progress)
     }
 
-    private func look() async throws(HoldfastError) -> Look {
+    func batch(of head: ReplayStore.Head, attempt: Int, claim: UInt64) -> ReplayBatch {
+        ReplayBatch(region: region, attempt: attempt, head: head, store: queues.ownStore, claim: claim) { [queues] in
+            queues.now
+        }
+    }
+
+    func look() async throws(HoldfastError) -> Look {
         let version = queues.signal.version(of: region)
         let region = region
         return try await queues.read { (view) throws(HoldfastError) in
@@ -282,14 +287,14 @@ final class RegionReplay: Sendable {
 
     // MARK: Status and logging
 
-    private func publish(_ progress: Progress, _ look: Look) {
-        let pace = progress.pace
+    func publish(_ progress: Progress, _ look: Look) {
+        let (pace, batch) = (progress.pace, progress.pace.batch(grownTo: grownEntries(look, progress)))
         status.withLock { status in
             status.entriesPerSecondMax = pace.rateNow
-            status.batchEntriesMax = Int(pace.batch)
+            status.batchEntriesMax = Int(batch)
             status.failures = pace.failures
         }
-        metrics.pace(rate: pace.rateNow, batch: Int(pace.batch), secondsToDrained: secondsToDrained(look.row.entries))
+        metrics.pace(rate: pace.rateNow, batch: Int(batch), secondsToDrained: secondsToDrained(look.row.entries))
     }
 
     /// The time to send the rest of the queue at the recent speed, in seconds; nil before the first delivery.

@@ -73,6 +73,11 @@ struct ReplayPace: Sendable {
 
     /// The current maximum number of entries in a batch.
     var batch: Double { isProbing ? min(level.batch, Double(Self.batchAtFirst)) : level.batch }
+    /// The same, where ``LinkTuning`` has grown the batches to `grown` entries: that applies only at the full pace.
+    func batch(grownTo grown: Int?) -> Double {
+        guard let grown, failures == 0, batch >= Double(settings.batchEntriesMax) else { return batch }
+        return Double(grown)
+    }
     /// The current rate in entries per second; nil for no limit.
     var rate: Double? { level.rate }
 
@@ -92,8 +97,8 @@ struct ReplayPace: Sendable {
     }
 
     /// The wait before the next send, and its maximum size: at most what the rate limits allow in a second.
-    func allowance(at now: Int64) -> Allowance {
-        var entries = batch
+    func allowance(at now: Int64, grownTo grown: Int? = nil) -> Allowance {
+        var entries = batch(grownTo: grown)
         var bytes = Double(settings.batchBytesMax)
         if let rate = rateNow { entries = min(entries, rate) }
         if let rate = settings.bytesPerSecondMax { bytes = min(bytes, Double(rate)) }

@@ -34,9 +34,12 @@ package protocol ReplayQueues: Sendable {
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value
 
-    /// Reads the first entries of a queue.
+    /// Reads the first entries of a queue, or those from `position` on.
+    ///
+    /// A service of an earlier release refuses a `position`.
     func readHead(
         _ region: RegionID,
+        from position: UInt64?,
         entriesMax: Int,
         bytesMax: Int
     ) async throws(HoldfastError) -> ReplayStore.Head
@@ -77,10 +80,11 @@ extension StoreQueues {
 
     package func readHead(
         _ region: RegionID,
+        from position: UInt64?,
         entriesMax: Int,
         bytesMax: Int
     ) async throws(HoldfastError) -> ReplayStore.Head {
-        try await store.readHead(region, entriesMax: entriesMax, bytesMax: bytesMax, now: { now })
+        try await store.readHead(region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, now: { now })
     }
 }
 

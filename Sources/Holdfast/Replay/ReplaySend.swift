@@ -9,6 +9,8 @@ struct ReplaySend: Sendable {
         case refused(String)
         /// The region is unavailable or overloaded; the entries are not at fault.
         case unavailable(RegionUnavailable)
+        /// The region has declined the size, the encoding or the order of the batch; the entries are not at fault.
+        case declined(BatchDeclined)
         /// The region's address is wrong; a retry does not help.
         case misdirected(String)
         /// The region may be back, so the send was cancelled to begin again.
@@ -21,9 +23,12 @@ struct ReplaySend: Sendable {
             switch self {
             case .refused(let reason), .misdirected(let reason): reason
             case .unavailable(let unavailable): unavailable.description
+            case .declined(let declined): declined.description
             case .delivered, .interrupted, .givenBack: nil
             }
         }
+
+        var isDelivered: Bool { if case .delivered = self { true } else { false } }
     }
 
     private enum Event: Sendable {
@@ -93,6 +98,7 @@ struct ReplaySend: Sendable {
         if let missedTimeout { return .unavailable(RegionUnavailable("no answer within \(missedTimeout) ms")) }
         if Task.isCancelled || stop.isEnded && error is CancellationError { return .givenBack }
         if let unavailable = error as? RegionUnavailable { return .unavailable(unavailable) }
+        if let declined = error as? BatchDeclined { return .declined(declined) }
         if let misdirected = error as? ReplayMisdirected { return .misdirected(misdirected.description) }
         return .refused("\(error)")
     }

@@ -86,7 +86,10 @@ public struct ReplayStatus: Sendable, Hashable {
 
 /// Sends each region the entries of its queue.
 ///
-/// Every region gets its entries in order, one batch at a time. A batch is acknowledged when its sink returns, and
+/// Every region gets its entries in order. A closure gets one batch at a time. With `HTTPSink`, batches grow while there is
+/// a backlog, and several are in flight if the receiver keeps their order: see <doc:DeliveryProtocol>.
+///
+/// A batch is acknowledged when its sink returns, and
 /// counts as a heartbeat of the region. If a send fails or times out, it is repeated after a random wait that grows with
 /// each failure (full jitter). A heartbeat of the region ends the wait, and so does ``retryNow(_:)``. A ``ReplayTarget``
 /// is also asked whether the region is there, several times within `suspectAfterMilliseconds`. The answers are
@@ -147,7 +150,7 @@ public final class ReplayService: Sendable {
     /// Creates a service that sends by closures.
     ///
     /// `probes`: For each region that can be asked whether it is there, a function that returns once it has answered.
-    /// `targets`: The targets behind the closures, which a write-ahead log needs.
+    /// `targets`: The targets behind the closures, which negotiation and a write-ahead log need.
     package init(
         _ queues: any ReplayQueues,
         sinks: [RegionID: ReplaySink],

@@ -29,6 +29,8 @@ public struct ReplaySettings: Sendable, Hashable {
     }
 
     /// The most entries in a batch, at least 1; 256 by default.
+    ///
+    /// At the default, batches over HTTP grow beyond it while there is a backlog. Any other number is a fixed limit.
     public var batchEntriesMax: UInt32
     /// The most bytes of keys, values and clocks in a batch; 1 MiB by default.
     ///

@@ -16,7 +16,7 @@ struct APITests {
         "the tests in Python pass",
         arguments: [
             "test_released", "test_api", "test_local_node", "test_tool_by_url", "test_openapi", "test_replica_disks",
-            "test_restore",
+            "test_restore", "test_delivery",
         ]
     )
     func python(module: String) async throws {

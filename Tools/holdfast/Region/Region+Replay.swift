@@ -32,7 +32,12 @@ extension Region {
         @OptionGroup var argument: StoreArgument
         @Argument(help: "The region.", completion: .regions, transform: regionArgument)
         var region: RegionID
-        @Option(help: ArgumentHelp("The most entries in a batch.", valueName: "n"))
+        @Option(
+            help: ArgumentHelp(
+                "The most entries in a batch. At 256, the default, batches over HTTP grow while there is a backlog.",
+                valueName: "n"
+            )
+        )
         var batchEntries: Count?
         @Option(help: ArgumentHelp("The most bytes in a batch.", valueName: "size"))
         var batchBytes: ByteCount?

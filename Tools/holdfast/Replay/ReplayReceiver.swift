@@ -104,14 +104,30 @@ final class ReplayReceiver: Sendable {
     func noteEnd() { state.withLock { $0.isEnding = true } }
 
     /// Sends a batch; returns when the region has received it.
-    func receive(_ batch: ReplayBatch) async throws {
+    func send(_ batch: ReplayBatch) async throws {
+        try await record(batch) {
+            if let command = transport.exec { return try await run(command, batch) }
+            try await sink()?.send(batch)
+        }
+    }
+
+    /// Runs a send, and counts and reports its result.
+    ///
+    /// `isPipelined`: Whether the batch follows one in flight, whose failure cancels this send.
+    private func record(_ batch: ReplayBatch, isPipelined: Bool = false, _ send: () async throws -> Void) async throws {
         if isOutputClosed { throw RegionUnavailable(Self.closedText) }
         if let misdirected { throw RegionUnavailable(misdirected) }
         let started = System.monotonicNanoseconds
         func milliseconds() -> UInt64 { (System.monotonicNanoseconds - started) / 1_000_000 }
         do {
-            try await send(batch)
+            try await send()
+        } catch let declined as BatchDeclined {
+            if isVerbose { tell(batch, "declined", milliseconds(), declined.description) }
+            throw declined
+        } catch let cancelled as CancellationError where isPipelined {
+            throw cancelled
         } catch {
+            if let error = error as? ReplayMisdirected { state.withLock { $0.misdirected = error.description } }
             // The reason is printed when the replay ends.
             if let misdirected { throw RegionUnavailable(misdirected) }
             throw fail(batch, error, milliseconds())
@@ -153,11 +169,11 @@ final class ReplayReceiver: Sendable {
 
     // MARK: Sending
 
-    /// Whether a probe can test the region's server; only `--post` has one.
-    var canProbe: Bool { transport.post != nil }
+    /// Whether the region has a server that can be probed, and that can announce compression and pipelining.
+    var isHTTP: Bool { transport.post != nil }
 
     /// Returns once the region's server has answered.
-    func probe() async throws { try await transport.sink { [turns] in turns.epoch }?.probe() }
+    func probe() async throws { try await sink()?.probe() }
 
     /// Removes ended processes that commands have left behind.
     ///
@@ -172,15 +188,7 @@ final class ReplayReceiver: Sendable {
         var description: String
     }
 
-    private func send(_ batch: ReplayBatch) async throws {
-        if let command = transport.exec { return try await run(command, batch) }
-        do {
-            try await transport.sink { [turns] in turns.epoch }?.send(batch)
-        } catch let error as ReplayMisdirected {
-            state.withLock { $0.misdirected = error.description }
-            throw error
-        }
-    }
+    private func sink() throws -> HTTPSink? { try transport.sink { [turns] in turns.epoch } }
 
     private func run(_ command: String, _ batch: ReplayBatch) async throws {
         var input: [UInt8] = []
@@ -312,5 +320,15 @@ final class ReplayReceiver: Sendable {
         let message = Failure(error.at(turns.path)).message
         let text = "Replay to \(region) waits for the store and will retry: \(printable(message))"
         tell([("storeError", message.json)], text)
+    }
+}
+
+extension ReplayReceiver: NegotiatingTarget {
+    func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures {
+        var features = ReceiverFeatures()
+        try await record(batch, isPipelined: options.after != nil) {
+            features = try await sink()?.send(batch, options) ?? features
+        }
+        return features
     }
 }

@@ -52,8 +52,9 @@ final class ReplayRun: Sendable {
         self.giveUpAfterMilliseconds = giveUpAfterMilliseconds
         service = ReplayService(
             turns,
-            sinks: [turns.region: { batch in try await receiver.receive(batch) }],
-            probes: receiver.canProbe ? [turns.region: { try await receiver.probe() }] : [:],
+            sinks: [turns.region: { batch in try await receiver.send(batch) }],
+            probes: receiver.isHTTP ? [turns.region: { try await receiver.probe() }] : [:],
+            targets: receiver.isHTTP ? [turns.region: receiver] : [:],
             graceMilliseconds: Self.graceMilliseconds
         )
     }

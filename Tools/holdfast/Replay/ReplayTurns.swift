@@ -197,10 +197,11 @@ extension ReplayTurns {
 
     func readHead(
         _ region: RegionID,
+        from position: UInt64?,
         entriesMax: Int,
         bytesMax: Int
     ) async throws(HoldfastError) -> ReplayStore.Head {
-        let head = try await opened().head(of: region, entriesMax: entriesMax, bytesMax: bytesMax)
+        let head = try await opened().head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax)
         state.withLock { $0.epoch = head.epoch }
         return head
     }

@@ -51,17 +51,21 @@ package final class Deliveries: Sendable {
     package init(_ receivers: Receivers, _ logger: Logger) { (self.receivers, self.logger) = (receivers, logger) }
 
     /// Returns a target that sends to `target`, and records the results.
-    func watching(_ target: any ReplayTarget, _ store: ReplayStore) -> any ReplayTarget {
+    func watching(_ target: any NegotiatingTarget, _ store: ReplayStore) -> any ReplayTarget {
         WatchedTarget(target: target, deliveries: self, store: store)
     }
 
-    private struct WatchedTarget: ReplayTarget {
-        var target: any ReplayTarget
+    private struct WatchedTarget: NegotiatingTarget {
+        var target: any NegotiatingTarget
         var deliveries: Deliveries
         var store: ReplayStore
 
         func send(_ batch: ReplayBatch) async throws {
             try await deliveries.record(batch, store) { try await target.send(batch) }
+        }
+
+        func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures {
+            try await deliveries.record(batch, store) { try await target.send(batch, options) }
         }
 
         func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
@@ -93,7 +97,7 @@ package final class Deliveries: Sendable {
         }
     }
 
-    /// The reason and the text of an error; nil if the send ended because the service stopped.
+    /// The reason and the text of an error; nil if the service has cancelled the send, or only changes how it sends.
     private func judge(
         _ error: any Error,
         after milliseconds: Int64,
@@ -103,6 +107,7 @@ package final class Deliveries: Sendable {
         switch error {
         case let error as RegionUnavailable: return (.unavailable, error.description)
         case let error as ReplayMisdirected: return (.misdirected, error.description)
+        case is BatchDeclined: return nil
         case is CancellationError:
             // In a new task, because this one is cancelled and cannot read anything.
             let settings = await Task { try? await store.replaySettings(for: region) }.value

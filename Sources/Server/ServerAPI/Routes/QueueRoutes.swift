@@ -208,6 +208,7 @@ extension NodeAPI {
             // Like a replay, this records a damaged block at the head as lost, so that a client can get past it.
             let head = try await backend.requireTarget().readHead(
                 region,
+                from: nil,
                 entriesMax: most,
                 bytesMax: APIResponse.listBytes
             )

@@ -212,12 +212,22 @@ extension ReplayStore {
         package init(queue: UInt32, gone: UInt64) { (self.queue, self.gone) = (queue, gone) }
     }
 
+    /// Reads the first entries of a queue, and skips damaged blocks at its head.
+    ///
+    /// `position`: Reads ahead of the cursor, from this position on. Such a read ends before a damaged block, and skips
+    /// nothing.
     package func readHead(
         _ region: RegionID,
+        from position: UInt64? = nil,
         entriesMax: Int,
         bytesMax: Int,
         now: @Sendable () -> Timestamp
     ) async throws(HoldfastError) -> Head {
+        if let position {
+            return try await read { [codec] (view) throws(HoldfastError) in
+                try view.head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, codec)
+            }
+        }
         while true {
             let head = try await readOnce(region, entriesMax: entriesMax, bytesMax: bytesMax)
             guard head.entries.isEmpty, head.isDamaged else { return head }

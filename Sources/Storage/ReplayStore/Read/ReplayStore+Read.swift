@@ -82,9 +82,11 @@ extension ReplayStore {
 extension StoreView {
     /// The entries from the cursor on, up to the limits, but at least one unless the queue is empty.
     ///
+    /// `position`: The first position to read, if that is after the cursor.
     /// `loaded`: The blocks that the read may use; nil for all.
     package func head(
         of region: RegionID,
+        from position: UInt64 = 0,
         entriesMax: Int,
         bytesMax: Int,
         _ codec: FrameCodec,
@@ -95,17 +97,29 @@ extension StoreView {
             row,
             storeID,
             codec,
+            from: position,
             entriesMax: entriesMax,
             bytesMax: bytesMax,
             blocksStay: keepsValues
         )
         let inTail = firstInTail(row.number)
         var isLoaded = true
-        try forEachBlock(of: row.number) { (block) throws(HoldfastError) in
+        let firstBlock = position > row.headPosition ? try block(containing: position, of: row.number) : 0
+        try forEachBlock(of: row.number, from: firstBlock) { (block) throws(HoldfastError) in
             isLoaded = loaded?.has(block, inTail: inTail) ?? true
             return isLoaded && reader.take(block)
         }
         return reader.finish(isLoaded: isLoaded)
+    }
+
+    /// The first position of the block that holds `position`; `position` itself if no block can hold it.
+    private func block(containing position: UInt64, of queue: UInt32) throws(HoldfastError) -> UInt64 {
+        var found = position
+        try forEachBlockPosition(of: queue, from: position - min(position, UInt64(FrameContent.entriesMax))) { first in
+            if first <= position { found = first }
+            return first < position
+        }
+        return found
     }
 }
 
@@ -147,6 +161,7 @@ private struct HeadReader {
         _ row: RegionRow,
         _ store: StoreID,
         _ codec: FrameCodec,
+        from position: UInt64,
         entriesMax: Int,
         bytesMax: Int,
         blocksStay: Bool
@@ -154,7 +169,7 @@ private struct HeadReader {
         (self.store, self.codec) = (store, codec)
         (self.entriesMax, self.bytesMax, self.blocksStay) = (entriesMax, bytesMax, blocksStay)
         head = ReplayStore.Head(queue: row.number, gone: row.gone)
-        (next, end) = (row.headPosition, row.nextPosition)
+        (next, end) = (max(position, row.headPosition), row.nextPosition)
     }
 
     /// The most blocks that are decoded together, so that few are decoded in vain behind a damaged one.

@@ -65,14 +65,19 @@ final class StoreAccess: StoreReading {
     /// The entries at the head of a queue, which no other client gets from now on.
     ///
     /// `interrupts`: Whether the service stops sending the queue meanwhile; otherwise this throws if it sends it.
-    func head(of region: RegionID, entriesMax: Int, bytesMax: Int, interrupts: Bool = false) async throws(HoldfastError)
-        -> ReplayStore.Head
-    {
+    /// `position`: Reads ahead of the cursor, from this position on.
+    func head(
+        of region: RegionID,
+        from position: UInt64? = nil,
+        entriesMax: Int,
+        bytesMax: Int,
+        interrupts: Bool = false
+    ) async throws(HoldfastError) -> ReplayStore.Head {
         // While another client drains the queue, the service answers without entries. It waits first, so that this
         // client does not ask in a tight loop.
         let members: Members = [
-            "region": region, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
-            "waitMs": interrupts || isOwn || entriesMax == 0 ? 0 : 100,
+            "region": region, "from": position, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
+            "waitMs": interrupts || isOwn || entriesMax == 0 || position != nil ? 0 : 100,
         ]
         return try ReplayStore.Head(try await answer(ControlMessage("batch", members)))
     }

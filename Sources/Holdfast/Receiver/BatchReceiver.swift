@@ -1,0 +1,142 @@
+public import ReplayFormat
+internal import ReplayStore
+private import TextFormats
+private import Zstd
+
+/// Receives the requests of `HTTPSink`: it decompresses and decodes each batch, and keeps the batches in order.
+///
+/// With it, the sender compresses its batches and keeps several in flight, which fills a long link. Create one for the
+/// process, and call it from your route, with any HTTP server:
+///
+/// ```
+/// let response = try await receiver.receive(headers: headers, body: body) { entries in
+///     try await database.write { db in try AppliedTable.apply(entries.map(\.write), query: …) { new in … } }
+/// }
+/// // Respond with response.status, response.headers and response.body.
+/// ```
+///
+/// The order also holds across restarts, and with several processes behind a load balancer: a process refuses a batch whose
+/// predecessor it has not applied itself, and the sender then sends one batch at a time. See <doc:DeliveryProtocol>.
+public final class BatchReceiver: Sendable {
+    /// The HTTP response to a batch.
+    public struct Response: Sendable, Hashable {
+        /// The status, which is 200 if the batch was applied.
+        ///
+        /// Otherwise nothing was applied: 400 for a malformed request, 413 for a body that is too large,
+        /// 415 for an unknown encoding, and 425 for a batch whose predecessor has not been applied.
+        public let status: Int
+        /// The headers that announce compression and pipelining to the sender.
+        public let headers: [String: String]
+        /// Why the batch was not applied, as plain text; empty if it was.
+        public let body: String
+    }
+
+    private struct Refusal: Error {
+        var status: Int
+        var reason: String
+    }
+
+    private let headers: [String: String]
+    private let bodyBytesMax: Int
+    let order: StreamOrder
+
+    private static let streamBytesMax = 64
+
+    /// Creates a receiver.
+    ///
+    /// - Parameters:
+    ///   - window: The most batches that a sender may have in flight; with 1, it sends one at a time.
+    ///   - bodyBytesMax: The largest body after decompression. Let your server read no more than that either.
+    ///   - heldBytesMax: The most bytes of all bodies that wait for their predecessors.
+    public convenience init(window: Int = 16, bodyBytesMax: Int = 32 << 20, heldBytesMax: Int = 64 << 20) {
+        self.init(
+            window: window,
+            bodyBytesMax: bodyBytesMax,
+            StreamOrder(heldBytesMax: heldBytesMax, time: SystemTime())
+        )
+    }
+
+    init(window: Int, bodyBytesMax: Int, _ order: StreamOrder) {
+        headers = [DeliveryHeader.acceptEncoding: "zstd", DeliveryHeader.window: "\(max(1, window))"]
+        (self.bodyBytesMax, self.order) = (max(0, bodyBytesMax), order)
+    }
+
+    /// Handles one request, and passes its entries to `apply` once all earlier entries of their queue are applied.
+    ///
+    /// - Parameters:
+    ///   - headers: The names and values of the request's headers; the case of the names does not matter.
+    ///   - body: The body as it has arrived.
+    ///   - apply: Stores the entries durably. A batch can come again, also while its first copy is being applied, so
+    ///     recognize repeated writes as ``AppliedTable`` does. It is not called for a probe, which has no entries.
+    /// - Returns: The response to send.
+    /// - Throws: The error of `apply`. Respond with 503 if the batch is not at fault, and otherwise with 400, 409 or 422.
+    public func receive(
+        headers: some Sequence<(String, String)>,
+        body: some Sequence<UInt8>,
+        apply: (_ entries: [QueueEntry]) async throws -> Void
+    ) async rethrows -> Response {
+        let fields = Dictionary(headers.map { ($0.lowercased(), $1.trimmingWhitespace) }) { "\($0), \($1)" }
+        let stream = fields[DeliveryHeader.stream.lowercased()]
+        let entries: [QueueEntry]
+        do throws(Refusal) {
+            entries = try await admit(Array(body), of: stream, fields)
+        } catch {
+            return Response(status: error.status, headers: self.headers, body: "\(error.reason)\n")
+        }
+        if let last = entries.last {
+            var applied: UInt64?
+            if let stream { order.begin(stream) }
+            defer { if let stream { order.end(stream, through: applied) } }
+            try await apply(entries)
+            applied = last.position
+        }
+        return Response(status: 200, headers: self.headers, body: "")
+    }
+
+    /// Waits for the batch's turn, and decodes it only then, because a compressed body takes less memory to hold.
+    private func admit(_ body: [UInt8], of stream: String?, _ fields: [String: String]) async throws(Refusal)
+        -> [QueueEntry]
+    {
+        let coding = fields[DeliveryHeader.contentEncoding.lowercased()]?.lowercased() ?? "identity"
+        guard coding == "identity" || coding == "zstd" else {
+            throw Refusal(status: 415, reason: "The content coding is unknown. Send zstd, or no coding.")
+        }
+        guard body.count <= bodyBytesMax else { throw tooLarge }
+        guard stream?.utf8.count ?? 0 <= Self.streamBytesMax else {
+            throw Refusal(status: 400, reason: "\(DeliveryHeader.stream) has more than \(Self.streamBytesMax) bytes.")
+        }
+        if let after = fields[DeliveryHeader.after.lowercased()] {
+            guard let stream, let position = UInt64(after) else {
+                throw Refusal(
+                    status: 400,
+                    reason: "\(DeliveryHeader.after) needs a position and \(DeliveryHeader.stream)."
+                )
+            }
+            guard await order.wait(for: position, of: stream, bytes: body.count) else {
+                throw Refusal(
+                    status: 425,
+                    reason: "This process has not applied position \(position). Send the earlier entries first."
+                )
+            }
+        }
+        let lines = coding == "zstd" ? try decompress(body) : body
+        do throws(HoldfastError) {
+            return try [QueueEntry](jsonLines: lines)
+        } catch {
+            throw Refusal(status: 400, reason: error.message)
+        }
+    }
+
+    private func decompress(_ body: [UInt8]) throws(Refusal) -> [UInt8] {
+        do throws(ContentCoding.Fault) {
+            return try ContentCoding.decode(body, bytesMax: bodyBytesMax)
+        } catch {
+            guard case .malformed(let reason) = error else { throw tooLarge }
+            throw Refusal(status: 400, reason: "The body is not valid zstd: \(reason). Send it again.")
+        }
+    }
+
+    private var tooLarge: Refusal {
+        Refusal(status: 413, reason: "The body has more than \(bodyBytesMax) bytes when decoded. Send fewer entries.")
+    }
+}

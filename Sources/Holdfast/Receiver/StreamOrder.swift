@@ -1,0 +1,94 @@
+internal import Platform
+internal import ReplayStore
+
+/// Remembers how far this process has applied each stream of batches, and holds a batch until its predecessor is applied.
+///
+/// A position is recorded only after its batch has been committed, so this memory can lag behind the database, but never
+/// run ahead of it. After a restart, or in another process behind a load balancer, a batch is therefore at worst refused.
+final class StreamOrder: Sendable {
+    private struct Stream: Sendable {
+        var through: UInt64 = 0
+        /// The number of batches that are being applied.
+        var applying = 0
+        /// When a batch last began or ended.
+        var changedAt: Int64
+    }
+
+    private struct State: Sendable {
+        var streams: [String: Stream] = [:]
+        var held = (batches: 0, bytes: 0)
+    }
+
+    private let state = Lock(State())
+    private let changes = QueueSignal()
+    private let heldBytesMax: Int
+    private let time: any TimeSource
+
+    /// A sender begins a new stream after each failure, so the oldest ones are forgotten.
+    private static let streamsMax = 1024
+    private static let heldBatchesMax = 1024
+    /// How long a batch is held while its stream makes no progress, and how long at all.
+    static let (idleMilliseconds, heldMilliseconds): (Int64, Int64) = (2000, 20_000)
+
+    init(heldBytesMax: Int, time: any TimeSource) { (self.heldBytesMax, self.time) = (heldBytesMax, time) }
+
+    /// The number of batches that are held now.
+    var heldBatches: Int { state.withLock { $0.held.batches } }
+
+    /// Waits until the stream has been applied through `position`; false if the batch of `bytes` must be refused.
+    func wait(for position: UInt64, of name: String, bytes: Int) async -> Bool {
+        let (isDue, isHeld) = state.withLock { state in
+            // A sender pipelines only after a response in the same stream, so another process has an unknown stream.
+            guard let stream = state.streams[name] else { return (false, false) }
+            guard stream.through < position else { return (true, false) }
+            guard state.held.batches < Self.heldBatchesMax, bytes <= heldBytesMax - state.held.bytes else {
+                return (false, false)
+            }
+            state.held = (state.held.batches + 1, state.held.bytes + bytes)
+            return (false, true)
+        }
+        guard isHeld else { return isDue }
+        defer { state.withLock { $0.held = ($0.held.batches - 1, $0.held.bytes - bytes) } }
+        let arrival = time.elapsedMilliseconds
+        while !Task.isCancelled {
+            let version = changes.version(of: nil)
+            guard let stream = state.withLock({ $0.streams[name] }) else { return false }
+            if stream.through >= position { return true }
+            let idleEnd = stream.applying > 0 ? .max : max(arrival, stream.changedAt) + Self.idleMilliseconds
+            let left = min(idleEnd, arrival + Self.heldMilliseconds) - time.elapsedMilliseconds
+            guard left > 0 else { return false }
+            await changes.wait(for: nil, after: version, atMost: left, by: time)
+        }
+        return false
+    }
+
+    /// Notes that a batch is being applied; ``end(_:through:)`` must follow.
+    func begin(_ name: String) {
+        let now = time.elapsedMilliseconds
+        state.withLock { state in
+            if state.streams[name] == nil, state.streams.count >= Self.streamsMax,
+                let oldest = state.streams.min(by: { $0.value.changedAt < $1.value.changedAt })
+            {
+                state.streams[oldest.key] = nil
+            }
+            state.streams[name, default: Stream(changedAt: now)].applying += 1
+        }
+    }
+
+    /// Notes the last position of a committed batch, or with nil, that the batch has failed.
+    func end(_ name: String, through position: UInt64?) {
+        let now = time.elapsedMilliseconds
+        state.withLock { state in
+            // The sender abandons a stream after a failure, so refuse its held batches at once.
+            guard let position else {
+                state.streams[name] = nil
+                return
+            }
+            var stream = state.streams[name] ?? Stream(changedAt: now)
+            (stream.through, stream.applying) = (max(stream.through, position), max(0, stream.applying - 1))
+            stream.changedAt = now
+            state.streams[name] = stream
+        }
+        changes.wakeAll()
+    }
+}

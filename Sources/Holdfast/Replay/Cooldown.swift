@@ -1,0 +1,24 @@
+/// Suspends an optimization after it has failed, so that trying it again takes only a small part of the time.
+///
+/// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
+struct Cooldown: Sendable {
+    private var end = Int64.min
+    /// The length of the last suspension; 0 if the optimization has worked since.
+    private var milliseconds: Int64 = 0
+
+    private static let millisecondsMax: Int64 = 300_000
+
+    func isOver(at now: Int64) -> Bool { now >= end }
+
+    /// Suspends for ten times as long as the failed attempt took, and at least twice as long as the last time.
+    ///
+    /// Further failures during a suspension have the same cause, so they do not double it.
+    mutating func begin(afterFailureOf cost: Int64, at now: Int64) {
+        let least = isOver(at: now) ? 2 * milliseconds : milliseconds
+        milliseconds = min(Self.millisecondsMax, max(10 * max(1, cost), least))
+        end = now + milliseconds
+    }
+
+    /// Notes that the optimization works again.
+    mutating func reset() { self = Cooldown() }
+}

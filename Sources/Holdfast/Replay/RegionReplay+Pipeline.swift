@@ -1,0 +1,268 @@
+internal import Platform
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+// Delivery to a ``NegotiatingTarget``, with a sliding window of batches in flight.
+//
+// The invariant: a batch either begins at the head of the queue, or names its predecessor, which the receiver must apply
+// first. Outcomes are handled in the order of the batches, so only a contiguous prefix is acknowledged. The first failure
+// cancels all later batches, and the replay starts again at the head (go-back-N).
+
+extension RegionReplay {
+    /// A batch in flight.
+    private struct Flight: Sendable {
+        let batch: ReplayBatch
+        let sent: LinkTuning.Sent
+        let started: Int64
+        /// Whether the queue had no further entries when the batch was read.
+        let isLast: Bool
+        /// Holds a part of the budget for as long as the batch is in memory.
+        let reservation: FlightBudget.Reservation?
+        let result = SendResult()
+
+        /// Nil until the send has ended.
+        var isDelivered: Bool? { result.attempt.withLock { $0?.outcome.isDelivered } }
+    }
+
+    private final class SendResult: Sendable {
+        /// Nil until the send has ended.
+        let attempt = Lock<Attempt?>(nil)
+        let features = Lock(ReceiverFeatures())
+    }
+
+    /// Entries that were read for a batch.
+    struct Reading {
+        var head: ReplayStore.Head
+        var reservation: FlightBudget.Reservation?
+        /// The position after the queue's last entry.
+        var end: UInt64
+    }
+
+    /// What the pipeline does next.
+    private enum Next {
+        case send(Reading)
+        /// Check again after this time, when the queue changes, or when a send ends.
+        case wait(milliseconds: Int64)
+        /// Start no further batch before those in flight have ended.
+        case drain
+    }
+
+    private enum Event: Sendable { case sendEnded, waitEnded }
+
+    /// The time between two acknowledgements while other batches are in flight.
+    ///
+    /// Each one is a commit, on replicas a round trip to the log, and the next batch waits for it.
+    private static let acknowledgeEveryMilliseconds: Int64 = 40
+
+    /// Reads a batch within the allowance, the receiver's body limit and the budget.
+    ///
+    /// `position`: Where a batch begins that follows one in flight. The result is then nil if the budget is used up.
+    func read(from position: UInt64?, _ allowance: ReplayPace.Allowance, _ look: Look, _ progress: Progress)
+        async throws(HoldfastError) -> Reading?
+    {
+        let sizeMax = progress.tuning.sizeMax(at: elapsed)
+        var entries = min(allowance.entries, Int(look.settings.batchEntriesMax))
+        var bytes = max(1, min(allowance.bytes, sizeMax ?? .max))
+        var reservation: FlightBudget.Reservation?
+        let queued = Int(clamping: look.row.nextPosition - (position ?? look.row.headPosition))
+        if position != nil || isGrown(min(allowance.entries, queued), look) {
+            let wanted = (entries: min(allowance.entries, queued), bytes: min(bytes, FlightBudget.regionSizeMax))
+            reservation = FlightBudget.shared.reserve(LinkTuning.size(entries: wanted.entries, bytes: wanted.bytes))
+            if reservation != nil { (entries, bytes) = wanted } else if position != nil { return nil }
+        }
+        var head = try await queues.readHead(region, from: position, entriesMax: entries, bytesMax: bytes)
+        // An entry above the limit exceeds the reservation, so it waits until it is the head of the queue.
+        if position != nil, head.entries.count == 1, head.entries.rawBytes > bytes { return nil }
+        if let sizeMax { head.entries = head.entries.prefix(size: sizeMax) }
+        return Reading(head: head, reservation: reservation, end: look.row.nextPosition)
+    }
+
+    /// The size to which batches have grown; nil if they stay within the settings.
+    func grownEntries(_ look: Look, _ progress: Progress) -> Int? {
+        // The stored settings do not say whether the user chose the default, so any other number is a fixed limit.
+        let mayGrow = pipelineTarget(look) != nil && look.settings.batchEntriesMax == progress.tuning.growth.base
+        return mayGrow && !isSearching(look, progress) ? progress.tuning.growth.entries : nil
+    }
+
+    /// The target, if it negotiates; a write-ahead log has messages of its own.
+    func pipelineTarget(_ look: Look) -> (any NegotiatingTarget)? {
+        look.wal == nil ? target as? any NegotiatingTarget : nil
+    }
+
+    /// Whether the region has refused an entry that is still queued.
+    func isSearching(_ look: Look, _ progress: Progress) -> Bool {
+        look.settings.attemptsMax != nil && look.row.headPosition <= progress.suspectThrough
+    }
+
+    private func isGrown(_ entries: Int, _ look: Look) -> Bool { entries > look.settings.batchEntriesMax }
+
+    /// Sends the head of the queue and the batches that follow it, until none is in flight or one has failed.
+    func pipeline(
+        _ first: Reading,
+        to target: any NegotiatingTarget,
+        claim: UInt64,
+        _ look: Look,
+        _ progress: inout Progress
+    ) async throws(HoldfastError) {
+        var next = Next.send(first)
+        var flights: [Flight] = []
+        let failure: HoldfastError? = await withTaskGroup(of: Event.self) { group in
+            defer { group.cancelAll() }
+            var (isWaiting, version, acknowledgedAt) = (false, look.version, elapsed)
+            var unmeasured = (entries: 0, since: elapsed)
+            do throws(HoldfastError) {
+                while true {
+                    if case .send(let reading) = next {
+                        let flight = prepare(reading, after: flights.last, claim: claim, look, &progress)
+                        flights.append(flight)
+                        let interruption = interruption(&progress)
+                        group.addTask { await self.fly(flight, to: target, look, interruption) }
+                    } else {
+                        if case .wait(let milliseconds) = next, !isWaiting {
+                            isWaiting = true
+                            group.addTask { [version] in
+                                await self.waitForChange(after: version, atMost: milliseconds)
+                                return .waitEnded
+                            }
+                        }
+                        let event = await queues.apart(.send(hasFailed: progress.pace.failures > 0)) {
+                            await group.next()
+                        }
+                        if event == .waitEnded { isWaiting = false }
+                    }
+                    let outcomes = flights.map(\.isDelivered)
+                    let isDue = elapsed - acknowledgedAt >= Self.acknowledgeEveryMilliseconds
+                    if outcomes[0] == true, isDue || outcomes.contains(false) || !outcomes.contains(nil) {
+                        unmeasured.entries += try await acknowledgeDelivered(&flights, look, &progress)
+                        acknowledgedAt = elapsed
+                    }
+                    // Responses come in bursts, so a single batch says little about the speed.
+                    if unmeasured.entries > 0,
+                        flights.isEmpty || elapsed - unmeasured.since >= Self.lookEveryMilliseconds
+                    {
+                        noteSpeed(of: unmeasured.entries, sentAt: unmeasured.since, &progress)
+                        unmeasured = (0, elapsed)
+                    }
+                    guard let oldest = flights.first, oldest.isDelivered != false
+                    else { return nil }
+                    version = queues.signal.version(of: region)
+                    next = await plan(after: flights, look, &progress)
+                    if case .drain = next, oldest.isDelivered == true {
+                        next = .wait(milliseconds: max(1, acknowledgedAt + Self.acknowledgeEveryMilliseconds - elapsed))
+                    }
+                }
+            } catch {
+                return error
+            }
+        }
+        if let failure { throw failure }
+        guard let failed = flights.first, let attempt = failed.result.attempt.withLock({ $0 }) else { return }
+        // Release the later batches now, because the store may delay the next step.
+        flights = []
+        progress.tuning.failed(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)
+        progress.attemptsAt = failed.batch.first
+        guard case .refused(let reason) = attempt.outcome, !failed.sent.isPlain else {
+            return try await conclude(attempt, failed.batch, look, &progress)
+        }
+        // The receiver may have refused the size or the encoding. If an entry is at fault, a plain batch will show it.
+        progress.attempts += 1
+        progress.pace.refused()
+        wait(&progress, atMost: 0, after: reason)
+    }
+
+    private func prepare(
+        _ reading: Reading,
+        after previous: Flight?,
+        claim: UInt64,
+        _ look: Look,
+        _ progress: inout Progress
+    ) -> Flight {
+        let entries = reading.head.entries
+        let isRepeated = entries.firstPosition <= progress.sentThrough
+        let attempt = previous == nil ? Int(progress.attempts) + 1 : isRepeated ? 2 : 1
+        let batch = batch(of: reading.head, attempt: attempt, claim: claim)
+        let sent = progress.tuning.sending(
+            entries,
+            after: previous?.batch.through,
+            isGrown: isGrown(entries.count, look),
+            isPlain: isSearching(look, progress),
+            at: elapsed
+        )
+        reading.reservation?.shrink(to: sent.size)
+        return Flight(
+            batch: batch,
+            sent: sent,
+            started: begin(batch, &progress),
+            isLast: batch.through + 1 >= reading.end,
+            reservation: reading.reservation
+        )
+    }
+
+    private func fly(
+        _ flight: Flight,
+        to target: any NegotiatingTarget,
+        _ look: Look,
+        _ interruption: (@Sendable () async -> Void)?
+    ) async -> Event {
+        let outcome = await send.run(timeout: Int64(look.settings.timeoutMilliseconds), interruption) {
+            let features = try await target.send(flight.batch, flight.sent.options)
+            flight.result.features.withLock { $0 = features }
+        }
+        let attempt = Attempt(outcome: outcome, started: flight.started, milliseconds: elapsed - flight.started)
+        flight.result.attempt.withLock { $0 = attempt }
+        return .sendEnded
+    }
+
+    /// Acknowledges the delivered batches at the front with one command, removes them, and counts their entries.
+    private func acknowledgeDelivered(_ flights: inout [Flight], _ look: Look, _ progress: inout Progress)
+        async throws(HoldfastError) -> Int
+    {
+        let done = Array(flights.prefix { $0.isDelivered == true })
+        guard let last = done.last else { return 0 }
+        try await acknowledge(last.batch, &progress)
+        for flight in done {
+            guard let attempt = flight.result.attempt.withLock({ $0 }) else { continue }
+            await delivered(flight.batch, attempt, &progress)
+            progress.tuning.succeeded(
+                flight.sent,
+                flight.result.features.withLock { $0 },
+                after: attempt.milliseconds,
+                timeout: look.settings.timeoutMilliseconds,
+                at: elapsed
+            )
+        }
+        defer { flights.removeFirst(done.count) }
+        return done.reduce(0) { $0 + $1.sent.entries }
+    }
+
+    /// Decides whether a batch follows those in flight, and reads it.
+    ///
+    /// Whatever is unusual, such as a pause or an error of the store, drains the pipeline and is left to the next step.
+    private func plan(after flights: [Flight], _ initial: Look, _ progress: inout Progress) async -> Next {
+        guard let last = flights.last, !isEnding, !flights.contains(where: { $0.isDelivered == false }),
+            flights.count(where: { $0.isDelivered == nil }) < progress.tuning.window,
+            flights.reduce(0, { $0 + $1.sent.size }) < FlightBudget.regionSizeMax
+        else { return .drain }
+        let allowance = progress.pace.allowance(at: elapsed, grownTo: grownEntries(initial, progress))
+        let (spacing, sinceLast) = (progress.tuning.spacingMilliseconds, elapsed - last.started)
+        let delay = max(allowance.waitMilliseconds, last.isLast ? spacing - sinceLast : 0)
+        guard delay <= 0 else { return .wait(milliseconds: min(Self.lookEveryMilliseconds, delay)) }
+        guard !queues.board.isInterrupted(region), let look = try? await look(), !isSearching(look, progress),
+            look.row.number == initial.row.number, look.settings == initial.settings, !look.row.isPaused,
+            look.wal == nil, look.row.counters.dead == initial.row.counters.dead
+        else { return .drain }
+        publish(progress, look)
+        let position = last.batch.through + 1
+        // The appends of another process cause no signal, so poll for them, less often as the queue stays idle.
+        guard position < look.row.nextPosition else {
+            return .wait(milliseconds: min(Self.lookEveryMilliseconds, max(spacing, sinceLast) / 2))
+        }
+        guard var reading = try? await read(from: position, allowance, look, progress) else { return .drain }
+        if let keys = progress.parked?.keys, !keys.isEmpty {
+            reading.head.entries = reading.head.entries.prefix { !keys.contains($0.write.key) }
+        }
+        let isContiguous = reading.head.queue == last.batch.queue && reading.head.entries.firstPosition == position
+        return isContiguous ? .send(reading) : .drain
+    }
+}

@@ -1,0 +1,47 @@
+private import CZstd
+
+/// The HTTP content coding `zstd` (RFC 8878, section 7.2).
+///
+/// Unlike the frames of a store, a body comes from another machine, and need not declare its decoded size.
+package enum ContentCoding {
+    /// Why a body was not decoded.
+    package enum Fault: Error, Equatable {
+        case tooLarge
+        /// The body is not zstd; the text is zstd's own.
+        case malformed(String)
+    }
+
+    /// Higher levels save a few percent of JSON lines, and take longer than a fast link needs to carry the difference.
+    private static let level: CInt = 1
+
+    /// Encodes a body as one frame that declares its decoded size; nil if zstd has no memory.
+    package static func encode(_ body: [UInt8]) -> [UInt8]? {
+        let capacity = ZSTD_compressBound(body.count)
+        let frame = unsafe [UInt8](unsafeUninitializedCapacity: capacity) { output, count in
+            let result = unsafe ZSTD_compress(output.baseAddress, capacity, body, body.count, level)
+            count = ZSTD_isError(result) == 0 ? result : 0
+        }
+        return frame.isEmpty ? nil : frame
+    }
+
+    /// Decodes a body of one or more frames, and never uses more than `bytesMax` bytes for the result.
+    ///
+    /// A one-shot decompression uses its output as the window, so a frame cannot demand further memory.
+    package static func decode(_ body: [UInt8], bytesMax: Int) throws(Fault) -> [UInt8] {
+        // The two highest values stand for a frame without a size, and for bytes that are no frame.
+        let declared = unsafe ZSTD_getFrameContentSize(body, body.count)
+        let isDeclared = declared < UInt64.max - 1
+        if isDeclared, declared > bytesMax { throw .tooLarge }
+        let firstFrameBytes = unsafe ZSTD_findFrameCompressedSize(body, body.count)
+        let isExact = isDeclared && firstFrameBytes == body.count
+        let capacity = isExact ? Int(declared) : bytesMax
+        var result = 0
+        let content = unsafe [UInt8](unsafeUninitializedCapacity: capacity) { output, count in
+            result = unsafe ZSTD_decompress(output.baseAddress, capacity, body, body.count)
+            count = ZSTD_isError(result) == 0 ? result : 0
+        }
+        guard ZSTD_isError(result) != 0 else { return content }
+        if !isExact, ZSTD_getErrorCode(result) == ZSTD_error_dstSize_tooSmall { throw .tooLarge }
+        throw .malformed(unsafe String(cString: ZSTD_getErrorName(result)))
+    }
+}

@@ -1,0 +1,120 @@
+import HoldfastTesting
+import Synchronization
+import TestSupport
+import Testing
+import TextFormats
+import Zstd
+
+@testable import Holdfast
+
+@Suite("The receiver of batches", .timeLimit(.minutes(10)), .throttled) final class BatchReceiverTests: Sendable {
+    private struct Failed: Error {}
+
+    private let time = ManualTime()
+    private let receiver: BatchReceiver
+    private let applied = Mutex<[UInt64]>([])
+
+    init() {
+        receiver = BatchReceiver(window: 4, bodyBytesMax: 1 << 20, StreamOrder(heldBytesMax: 1000, time: time))
+    }
+
+    private static func lines(_ positions: ClosedRange<UInt64>) -> [UInt8] {
+        positions.flatMap { position in
+            let entry = QueueEntry(position: position, enqueuedAt: Timestamp(milliseconds: 1), write: write(position))
+            return entry.json("eu", .base64).text + [UInt8(ascii: "\n")]
+        }
+    }
+
+    private func post(_ body: [UInt8], _ headers: [String: String]) async -> BatchReceiver.Response {
+        await receiver.receive(headers: headers.map { ($0, $1) }, body: body) { entries in
+            applied.withLock { $0 += entries.map(\.position) }
+        }
+    }
+
+    private func post(_ position: UInt64, stream: String = "a", after: UInt64? = nil) async -> Int {
+        var headers = ["HOLDFAST-STREAM": stream]
+        headers["holdfast-after"] = after.map { "\($0)" }
+        return await post(Self.lines(position...position), headers).status
+    }
+
+    @Test("a batch that arrives early is applied after its predecessor") func order() async throws {
+        #expect(await post(1) == 200)
+        async let fourth = post(4, after: 3)
+        async let third = post(3, after: 2)
+        try await until { receiver.order.heldBatches == 2 }
+        #expect(await post(2, after: 1) == 200)
+        #expect(await [third, fourth] == [200, 200])
+        #expect(applied.withLock { $0 } == [1, 2, 3, 4])
+    }
+
+    @Test("the positions of another stream admit no batch") func streams() async {
+        #expect(await post(9) == 200)
+        #expect(await post(2, stream: "b", after: 1) == 425)
+        #expect(applied.withLock { $0 } == [9])
+    }
+
+    @Test("a batch is held for a bounded time and within bounded memory") func bounds() async throws {
+        #expect(await post(1) == 200)
+        #expect(await post(Self.lines(3...30), ["Holdfast-Stream": "a", "Holdfast-After": "2"]).status == 425)
+        async let third = post(3, after: 2)
+        try await until { time.sleepers == 1 }
+        time.advance(milliseconds: StreamOrder.idleMilliseconds)
+        #expect(await third == 425)
+        #expect(applied.withLock { $0 } == [1] && receiver.order.heldBatches == 0)
+    }
+
+    @Test("a batch that fails releases its successors without applying them") func failure() async throws {
+        #expect(await post(1) == 200)
+        async let third = post(3, after: 2)
+        try await until { receiver.order.heldBatches == 1 }
+        await #expect(throws: Failed.self) {
+            try await receiver.receive(headers: [("Holdfast-Stream", "a")], body: Self.lines(2...2)) { _ in
+                throw Failed()
+            }
+        }
+        #expect(await third == 425)
+        #expect(applied.withLock { $0 } == [1])
+    }
+
+    @Test("a probe gets the announcements, and a compressed batch is decoded") func negotiation() async throws {
+        let probe = await post([], ["Holdfast-Probe": "1"])
+        let features = ReceiverFeatures(headers: Dictionary(probe.headers.map { ($0.lowercased(), $1) }) { $1 })
+        #expect(probe.status == 200 && features.acceptsZstd && features.window == 4)
+        let frames = try [1...50, 51...60].flatMap { try #require(ContentCoding.encode(Self.lines($0))) }
+        #expect(await post(frames, ["Content-Encoding": " ZSTD"]).status == 200)
+        #expect(applied.withLock { $0 } == Array(1...60))
+    }
+
+    @Test(
+        "only a header that accepts zstd counts as its announcement",
+        arguments: ["zstd": true, "gzip, ZSTD ;q=0.5": true, "zstd;q=0": false, "gzip": false, "*": false, "": false]
+    )
+    func announcement(header: String, isAccepted: Bool) {
+        #expect(ReceiverFeatures(headers: ["accept-encoding": header]).acceptsZstd == isAccepted)
+    }
+
+    @Test("a body that would decode to 8 GiB is refused, whether or not it declares its size") func bomb() async {
+        // RFC 8878, section 3.1.1: each of these blocks repeats one byte 128 Ki times, and the last one has the lowest bit set.
+        let blocks: [UInt8] =
+            Array(repeatElement([0x02, 0x00, 0x10, 0x20], count: 65_535).joined()) + [0x03, 0x00, 0x10, 0x20]
+        let magic: [UInt8] = [0x28, 0xB5, 0x2F, 0xFD]
+        for header: [UInt8] in [[0x00, 0x58], [0xC0, 0x58, 0, 0, 0, 0, 2, 0, 0, 0]] {
+            #expect(await post(magic + header + blocks, ["Content-Encoding": "zstd"]).status == 413)
+        }
+    }
+
+    @Test("a malformed request applies nothing") func malformed() async throws {
+        let lines = Self.lines(1...20)
+        let frame = try #require(ContentCoding.encode(lines))
+        for length in 1..<frame.count {
+            #expect(await post(Array(frame.prefix(length)), ["Content-Encoding": "zstd"]).status == 400, "\(length)")
+        }
+        #expect(await post(frame, [:]).status == 400)
+        #expect(await post(lines, ["Content-Encoding": "gzip"]).status == 415)
+        #expect(await post(lines, ["Holdfast-After": "0"]).status == 400)
+        #expect(await post(lines, ["Holdfast-Stream": "a", "Holdfast-After": "-1"]).status == 400)
+        #expect(await post(lines, ["Holdfast-Stream": String(repeating: "a", count: 65)]).status == 400)
+        #expect(await post(lines + repeatElement(0x20, count: 1 << 20), [:]).status == 413)
+        #expect(applied.withLock { $0.isEmpty })
+    }
+}

@@ -1,0 +1,66 @@
+import TestSupport
+import Testing
+
+@testable import Holdfast
+
+@Suite("The tuning for a long link", .throttled) struct LinkTuningTests {
+    @Test("a receiver that fails above the base size loses little time, and gets larger batches once it takes them")
+    func failingReceiver() {
+        var growth = BatchGrowth(from: 256)
+        var (now, lost): (Int64, Int64) = (0, 0)
+        while now < 3_600_000 {
+            let fails = growth.entries > 256
+            now += fails ? 30_000 : 100
+            lost += fails ? 30_000 : 0
+            if fails {
+                growth.failed(growth.entries, after: 30_000, at: now)
+            } else {
+                growth.succeeded(256, after: 100, timely: 1000, at: now)
+            }
+        }
+        #expect(lost > 0 && lost <= now / 10)
+        for _ in 0..<3100 {
+            now += 100
+            growth.succeeded(growth.entries, after: 100, timely: 1000, at: now)
+        }
+        #expect(growth.entries == BatchGrowth.entriesMax)
+    }
+
+    @Test("batches stop growing where a slow receiver's responses become late", arguments: [1, 3, 20] as [Int64])
+    func slowReceiver(millisecondsPerEntry: Int64) {
+        var growth = BatchGrowth(from: 256)
+        for step: Int64 in 0..<100 {
+            growth.succeeded(
+                growth.entries,
+                after: Int64(growth.entries) * millisecondsPerEntry,
+                timely: 1000,
+                at: step
+            )
+            #expect(growth.entries == 256 || Int64(growth.entries) * millisecondsPerEntry <= 2000)
+        }
+    }
+
+    @Test("a position that is sent again begins a new stream with one batch") func streams() {
+        var tuning = LinkTuning()
+        func send(_ position: UInt64) -> LinkTuning.Sent {
+            let entry = QueueEntry(position: position, enqueuedAt: Timestamp(milliseconds: 1), write: write(position))
+            return tuning.sending(QueueEntries([entry]), after: nil, isGrown: false, isPlain: false, at: 0)
+        }
+        let (first, second) = (send(1), send(2))
+        tuning.succeeded(second, ReceiverFeatures(headers: ["holdfast-window": "8"]), after: 1, timeout: 1000, at: 0)
+        #expect(first.options.stream == second.options.stream && tuning.window == 2)
+        #expect(send(2).options.stream != second.options.stream)
+        #expect(tuning.window == 1)
+    }
+
+    @Test("the budget admits no more than its size, and gets back what is released") func budget() {
+        let budget = FlightBudget(size: 8 << 20)
+        var reservations = (0..<256).compactMap { _ in budget.reserve(1 << 20) }
+        #expect(reservations.count == 8)
+        for reservation in reservations { reservation.shrink(to: 512 << 10) }
+        reservations += (0..<256).compactMap { _ in budget.reserve(1) }
+        #expect(reservations.count == 8 + 16)
+        reservations = []
+        #expect(budget.reserve(8 << 20) != nil)
+    }
+}
