@@ -13,8 +13,10 @@ struct EntryReader: Sendable {
     struct Progress {
         /// The index up to which all entries were delivered.
         var last: UInt64
-        /// The last delivered entry and a hash of its command; nil before the first.
-        var entry: (index: UInt64, hash: Int)?
+        /// The last delivered entry; nil before the first.
+        ///
+        /// Keeping it costs less than hashing each command.
+        var entry: LogEntry?
         /// How many messages the watches have received.
         var messages = 0
         /// Whether etcd denied permission for the previous watch; etcd also does so if the token has expired.
@@ -172,7 +174,7 @@ struct EntryReader: Sendable {
                 LogEntry(index: UInt64(max(event.kv.modRevision, 0)), command: Array(event.kv.value))
             }
             if let entry = unverified, let first = puts.first {
-                guard first.index == entry.index, first.command.hashValue == entry.hash else {
+                guard first.index == entry.index, first.command == entry.command else {
                     throw Self.wentBack("entry \(entry.index) is not the one that was read")
                 }
                 unverified = nil
@@ -206,7 +208,7 @@ struct EntryReader: Sendable {
         try await handoff.give(.entries(entries))
         progress.withLock { progress in
             progress.last = last.index
-            progress.entry = (last.index, last.command.hashValue)
+            progress.entry = last
         }
     }
 
