@@ -8,6 +8,10 @@ internal import ReplayStore
 /// The first call is sent at once. Calls that arrive meanwhile wait and share a command, because a command with many
 /// writes costs the cluster about as much as one with few. If a command is refused because of the writes of one call,
 /// the other calls still succeed.
+///
+/// Callers usually append again as soon as they have their result. If the next command left at once, they would split into
+/// two groups that take turns. So it lingers briefly for as many calls as the last command has answered. A single caller
+/// never waits.
 final class SharedAppends: Sendable {
     /// The parameters that all calls of a command must share.
     struct Target: Hashable, Sendable {
@@ -26,6 +30,8 @@ final class SharedAppends: Sendable {
     ///
     /// On a fast log, more commands would only be smaller, and cost more. Between distant members, they shorten the wait.
     private static let slowNanoseconds: UInt64 = 20_000_000
+    /// The longest linger; it is also at most as long as the last command took.
+    private static let lingerNanosecondsMax: UInt64 = 5_000_000
     /// The most bytes and writes in a shared command; a larger call is sent alone.
     static let bytesMax = 256 << 10
     static let writesMax = 4096
@@ -37,6 +43,8 @@ final class SharedAppends: Sendable {
         var sentAt: UInt64 = 0
         /// The bytes and the writes of the calls that have come since.
         var arrived = (bytes: 0, writes: 0)
+        /// The next command waits for this many calls, but only until this time.
+        var linger: (calls: Int, until: UInt64) = (0, 0)
     }
 
     private let state = Lock(State())
@@ -87,6 +95,7 @@ final class SharedAppends: Sendable {
         let calls = state.withLock { state -> [SharedAppend] in
             guard state.underWay < Self.commandsMax, let first = state.waiting.first else { return [] }
             let isFull = state.arrived.bytes >= Self.bytesMax || state.arrived.writes >= Self.writesMax
+            guard isFull || state.waiting.count >= state.linger.calls || now >= state.linger.until else { return [] }
             guard state.underWay == 0 || isFull || now > state.sentAt + Self.slowNanoseconds else { return [] }
             (state.underWay, state.sentAt, state.arrived) = (state.underWay + 1, now, (0, 0))
             return state.takeGroup(for: first.target)
@@ -95,10 +104,27 @@ final class SharedAppends: Sendable {
         // In a separate task, so that the cancellation of one caller does not cancel the others.
         Task.here {
             let outcome = await self.outcome(of: calls.flatMap(\.writes), calls[0].target)
-            self.state.withLock { $0.underWay -= 1 }
-            // The log works on the next command while these callers wake up.
-            self.start()
+            self.linger(for: calls.count, sentAt: now)
             await self.answer(calls, with: outcome)
+        }
+    }
+
+    /// Ends a command, and sends the next one when its `count` callers are back, or at the end of the linger.
+    private func linger(for count: Int, sentAt: UInt64) {
+        let now = System.monotonicNanoseconds
+        let nanoseconds = min(Self.lingerNanosecondsMax, now - sentAt)
+        let expected = state.withLock { state in
+            state.underWay -= 1
+            state.linger = (state.waiting.count + count, now + nanoseconds)
+            return state.linger.calls
+        }
+        // A full command does not linger.
+        start()
+        // If only one call is expected, it starts its command itself.
+        guard expected > 1 else { return }
+        Task {
+            try? await Task.sleep(for: .nanoseconds(nanoseconds), clock: .suspending)
+            start()
         }
     }
 
