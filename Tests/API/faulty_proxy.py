@@ -66,6 +66,9 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.send_header("Content-Length", "0")
         self.end_headers()
 
+    def log_message(self, *_: object) -> None:
+        """After a cut, the sender probes with methods that this proxy does not have."""
+
     def repeat(self, request: Request) -> None:
         with contextlib.suppress(OSError, http.client.HTTPException):
             self.server.forward(request)

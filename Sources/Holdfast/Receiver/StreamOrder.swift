@@ -10,7 +10,7 @@ final class StreamOrder: Sendable {
         var through: UInt64 = 0
         /// The number of batches that are being applied.
         var applying = 0
-        /// When a batch last began or ended.
+        /// When the stream began, or last had a batch committed.
         var changedAt: Int64
     }
 

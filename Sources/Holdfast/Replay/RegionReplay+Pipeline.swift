@@ -54,6 +54,8 @@ extension RegionReplay {
     ///
     /// Each one is a commit, on replicas a round trip to the log, and the next batch waits for it.
     private static let acknowledgeEveryMilliseconds: Int64 = 40
+    /// How late `holdfast replay` may notice a pause or new settings while batches are in flight.
+    private static let reuseLookMilliseconds: Int64 = 100
 
     /// Reads a batch within the allowance, the receiver's body limit and the budget.
     ///
@@ -65,9 +67,8 @@ extension RegionReplay {
         var entries = min(allowance.entries, Int(look.settings.batchEntriesMax))
         var bytes = max(1, min(allowance.bytes, sizeMax ?? .max))
         var reservation: FlightBudget.Reservation?
-        let queued = Int(clamping: look.row.nextPosition - (position ?? look.row.headPosition))
-        if position != nil || isGrown(min(allowance.entries, queued), look) {
-            let wanted = (entries: min(allowance.entries, queued), bytes: min(bytes, FlightBudget.regionSizeMax))
+        if position != nil || isGrown(min(allowance.entries, Int(clamping: look.row.entries)), look) {
+            let wanted = (entries: allowance.entries, bytes: min(bytes, FlightBudget.regionSizeMax))
             reservation = FlightBudget.shared.reserve(LinkTuning.size(entries: wanted.entries, bytes: wanted.bytes))
             if reservation != nil { (entries, bytes) = wanted } else if position != nil { return nil }
         }
@@ -110,6 +111,7 @@ extension RegionReplay {
         let failure: HoldfastError? = await withTaskGroup(of: Event.self) { group in
             defer { group.cancelAll() }
             var (isWaiting, version, acknowledgedAt) = (false, look.version, elapsed)
+            var recent = (look: look, at: elapsed)
             var unmeasured = (entries: 0, since: elapsed)
             do throws(HoldfastError) {
                 while true {
@@ -147,7 +149,7 @@ extension RegionReplay {
                     guard let oldest = flights.first, oldest.isDelivered != false
                     else { return nil }
                     version = queues.signal.version(of: region)
-                    next = await plan(after: flights, look, &progress)
+                    next = await plan(after: flights, look, &recent, progress)
                     if case .drain = next, oldest.isDelivered == true {
                         next = .wait(milliseconds: max(1, acknowledgedAt + Self.acknowledgeEveryMilliseconds - elapsed))
                     }
@@ -239,26 +241,39 @@ extension RegionReplay {
     /// Decides whether a batch follows those in flight, and reads it.
     ///
     /// Whatever is unusual, such as a pause or an error of the store, drains the pipeline and is left to the next step.
-    private func plan(after flights: [Flight], _ initial: Look, _ progress: inout Progress) async -> Next {
+    ///
+    /// `recent`: The last snapshot of the queue, and when it was read.
+    private func plan(
+        after flights: [Flight],
+        _ initial: Look,
+        _ recent: inout (look: Look, at: Int64),
+        _ progress: Progress
+    ) async -> Next {
         guard let last = flights.last, !isEnding, !flights.contains(where: { $0.isDelivered == false }),
-            flights.count(where: { $0.isDelivered == nil }) < progress.tuning.window,
+            flights.drop(while: { $0.isDelivered == true }).count < progress.tuning.window,
             flights.reduce(0, { $0 + $1.sent.size }) < FlightBudget.regionSizeMax
         else { return .drain }
         let allowance = progress.pace.allowance(at: elapsed, grownTo: grownEntries(initial, progress))
         let (spacing, sinceLast) = (progress.tuning.spacingMilliseconds, elapsed - last.started)
         let delay = max(allowance.waitMilliseconds, last.isLast ? spacing - sinceLast : 0)
         guard delay <= 0 else { return .wait(milliseconds: min(Self.lookEveryMilliseconds, delay)) }
-        guard !queues.board.isInterrupted(region), let look = try? await look(), !isSearching(look, progress),
-            look.row.number == initial.row.number, look.settings == initial.settings, !look.row.isPaused,
-            look.wal == nil, look.row.counters.dead == initial.row.counters.dead
-        else { return .drain }
-        publish(progress, look)
-        let position = last.batch.through + 1
-        // The appends of another process cause no signal, so poll for them, less often as the queue stays idle.
-        guard position < look.row.nextPosition else {
-            return .wait(milliseconds: min(Self.lookEveryMilliseconds, max(spacing, sinceLast) / 2))
+        // Reading the files of another process scans its journal, which takes longer than the time between two batches.
+        let isReused = queues.ownStore == nil && elapsed - recent.at < Self.reuseLookMilliseconds
+        if !isReused {
+            guard let look = try? await look() else { return .drain }
+            recent = (look, elapsed)
+            publish(progress, look)
         }
+        let (look, position) = (recent.look, last.batch.through + 1)
+        guard !queues.board.isInterrupted(region), !isSearching(look, progress), look.row.number == initial.row.number,
+            look.settings == initial.settings, !look.row.isPaused, look.wal == nil,
+            look.row.counters.dead == initial.row.counters.dead
+        else { return .drain }
+        // The appends of another process cause no signal, so poll for them, less often as the queue stays idle.
+        let idle = Next.wait(milliseconds: min(Self.lookEveryMilliseconds, max(spacing, sinceLast) / 2))
+        guard isReused || position < look.row.nextPosition else { return idle }
         guard var reading = try? await read(from: position, allowance, look, progress) else { return .drain }
+        guard !reading.head.entries.isEmpty else { return idle }
         if let keys = progress.parked?.keys, !keys.isEmpty {
             reading.head.entries = reading.head.entries.prefix { !keys.contains($0.write.key) }
         }

@@ -1,5 +1,5 @@
 import HoldfastTesting
-import Synchronization
+import Platform
 import TestSupport
 import Testing
 import TextFormats
@@ -7,12 +7,12 @@ import Zstd
 
 @testable import Holdfast
 
-@Suite("The receiver of batches", .timeLimit(.minutes(10)), .throttled) final class BatchReceiverTests: Sendable {
+@Suite("The receiver of batches", .timeLimit(.minutes(10)), .throttled) struct BatchReceiverTests {
     private struct Failed: Error {}
 
     private let time = ManualTime()
     private let receiver: BatchReceiver
-    private let applied = Mutex<[UInt64]>([])
+    private let applied = Lock<[UInt64]>([])
 
     init() {
         receiver = BatchReceiver(window: 4, bodyBytesMax: 1 << 20, StreamOrder(heldBytesMax: 1000, time: time))
@@ -93,13 +93,18 @@ import Zstd
         #expect(ReceiverFeatures(headers: ["accept-encoding": header]).acceptsZstd == isAccepted)
     }
 
-    @Test("a body that would decode to 8 GiB is refused, whether or not it declares its size") func bomb() async {
+    @Test("a body that would decode to 8 GiB is refused, whether or not it declares its size") func bomb() async throws
+    {
         // RFC 8878, section 3.1.1: each of these blocks repeats one byte 128 Ki times, and the last one has the lowest bit set.
         let blocks: [UInt8] =
             Array(repeatElement([0x02, 0x00, 0x10, 0x20], count: 65_535).joined()) + [0x03, 0x00, 0x10, 0x20]
         let magic: [UInt8] = [0x28, 0xB5, 0x2F, 0xFD]
         for header: [UInt8] in [[0x00, 0x58], [0xC0, 0x58, 0, 0, 0, 0, 2, 0, 0, 0]] {
             #expect(await post(magic + header + blocks, ["Content-Encoding": "zstd"]).status == 413)
+        }
+        for (size, status) in [(1 << 20, 200), ((1 << 20) + 1, 413)] {
+            let frame = try #require(ContentCoding.encode(Array(repeating: UInt8(ascii: "\n"), count: size)))
+            #expect(await post(frame, ["Content-Encoding": "zstd"]).status == status)
         }
     }
 

@@ -161,9 +161,10 @@ extension ReplaySettings {
         let (rate, bytesRate) = (entriesPerSecondMax, bytesPerSecondMax)
         func limit(_ text: String?) -> String { text.map { "at most \($0)" } ?? "unlimited" }
         let unused = attempts == nil ? ", if there were a limit (--attempts-max)" : ""
+        let growth = batchEntriesMax == Self.standard.batchEntriesMax ? "; more entries over HTTP during a backlog" : ""
         return [
             Field("region", region), Field(json: "batchEntries", entries), Field(json: "batchBytes", bytes),
-            Field(text: "batch", "at most \(counted(entries, "entry", "entries")), \(bytesText(bytes))"),
+            Field(text: "batch", "at most \(counted(entries, "entry", "entries")), \(bytesText(bytes))\(growth)"),
             Field("rate", rate, as: "entries per second", limit(rate?.text)),
             Field("bytesRate", bytesRate, as: "bytes per second", limit(bytesRate.map(bytesText))),
             Field("timeoutMs", timeout, as: "timeout per send", durationText(timeout)),
