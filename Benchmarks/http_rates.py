@@ -139,4 +139,5 @@ def main() -> None:
         print(f"{name:12} {clients:2} clients {rate:8,.0f} appends/s; local / {name}: {ratio:.2f}")
 
 
-main()
+if __name__ == "__main__":
+    main()
