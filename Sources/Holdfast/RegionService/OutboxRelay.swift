@@ -21,6 +21,8 @@ final class OutboxRelay: RegionWorker {
     private let query: RegionService.Query
     private let append: @Sendable ([OutstandingWrite], [RegionID]) async throws -> Void
     private let logger: Logger
+    /// Measures how long a batch takes.
+    private let time: any TimeSource
     /// The last wall time at which the outbox was known not to be a copy; at first the start of the service.
     private let ownedAt = Lock(System.wallMilliseconds)
     /// The number of writes in a call of `append`, which takes a round trip if the controller is in another region.
@@ -31,9 +33,11 @@ final class OutboxRelay: RegionWorker {
         to others: [RegionID],
         _ query: @escaping RegionService.Query,
         _ logger: Logger,
+        time: any TimeSource = SystemTime(),
         append: @escaping @Sendable ([OutstandingWrite], [RegionID]) async throws -> Void
     ) {
         (self.region, self.others, self.query, self.logger, self.append) = (region, others, query, logger, append)
+        self.time = time
     }
 
     func isDrained() async throws -> Bool { try await query("SELECT 'x' FROM holdfast_outbox LIMIT 1").isEmpty }
@@ -95,7 +99,7 @@ final class OutboxRelay: RegionWorker {
 
     /// Appends and deletes one batch, and adapts the size of the next one; returns whether the outbox may have more.
     private func appendFirst() async throws -> Bool {
-        let started = System.elapsedMilliseconds
+        let started = time.elapsedMilliseconds
         var count = 0
         do {
             try await OutboxTable.relay(from: region, writesMax: growth.withLock(\.entries), query: query) { writes in
@@ -104,11 +108,11 @@ final class OutboxRelay: RegionWorker {
             }
         } catch  where count > OutboxTable.writesMax {
             // A body limit or a full queue may refuse only the larger batch. Any other error comes again at the base size.
-            let now = System.elapsedMilliseconds
+            let now = time.elapsedMilliseconds
             growth.withLock { $0.failed(count, after: now - started, at: now) }
             return true
         }
-        let now = System.elapsedMilliseconds
+        let now = time.elapsedMilliseconds
         growth.withLock { $0.succeeded(count, after: now - started, timely: BatchGrowth.timelyMilliseconds, at: now) }
         return count > 0
     }

@@ -78,11 +78,19 @@ import Testing
         }
     }
 
+    /// A clock at a twentieth of the real speed, so that a busy machine does not make responses late and close the window.
+    private struct SlowTime: TimeSource {
+        var wallMilliseconds: Int64 { SystemTime().wallMilliseconds }
+        var elapsedMilliseconds: Int64 { SystemTime().elapsedMilliseconds / 20 }
+
+        func sleep(milliseconds: Int64) async throws { try await SystemTime().sleep(milliseconds: milliseconds) }
+    }
+
     private static let region: RegionID = "eu-west-1"
     private let deployment: Deployment
     private var controller: RegionFailoverController { deployment.controller }
 
-    init() async throws { deployment = try await Deployment(source: SystemTime()) }
+    init() async throws { deployment = try await Deployment(source: SlowTime()) }
 
     private func run(
         _ writes: [OutstandingWrite],

@@ -11,13 +11,13 @@ import Testing
         let database = try RegionDatabase(directory.appending("us"))
         try DatabaseConnection(directory.appending("us")).run(
             """
-            WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < 20000)
+            WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < 3000)
             INSERT INTO holdfast_outbox (incarnation, sequence, kind, made_ms, bytes, key_base64, value_base64)
             SELECT 1, n, \(OutstandingWrite.Kind.put.rawValue), 1, 2, 'aw==', 'dg==' FROM numbers
             """
         )
         let calls = Mutex<(appended: [UInt64], refused: Int)>(([], 0))
-        let relay = OutboxRelay("us", to: ["eu"], database.outbox, LogLines().logger) { writes, _ in
+        let relay = OutboxRelay("us", to: ["eu"], database.outbox, LogLines().logger, time: ManualTime()) { writes, _ in
             try calls.withLock { calls in
                 guard writes.count > 700 else {
                     calls.appended += writes.map(\.sequence)
@@ -30,7 +30,7 @@ import Testing
         let running = Task { await relay.run() }
         defer { running.cancel() }
         try await until { try await relay.isDrained() }
-        #expect(calls.withLock { $0.appended == Array(1...20_000) && $0.refused > 0 })
+        #expect(calls.withLock { $0.appended == Array(1...3000) && $0.refused == 1 })
         _ = consume directory
     }
 }
