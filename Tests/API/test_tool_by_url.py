@@ -17,7 +17,11 @@ region replay s eu | region replay s eu --rate 0 | PARK | dlq list s | dlq show 
 dlq retry s --region eu --position 9 | dlq retry s --region eu --position 3 | dlq drop s --region eu --position 4
 dlq drop s --region eu --position 4 --yes | lost s | region limits s
 region limits s ap --entries 2 --overflow dropOldest | region limits s ap --entries 2 --overflow dropOldest --yes
-region limits s --total-entries 100 | region status s | region plan s | region pause s eu --reason moved
+append s --region us @11-19 | drop s --region us --key k13 | drop s --region us --key k13 --yes --reason wrong
+park s --region us --from 5 --to 6 --yes | get s --region us --position 3 | get s --region us --origin us --sequence 15
+stats s --region us --kind put | records s --region us | move s --region us --to-region eu --yes
+dlq drop s --region us --all --yes | get s --region us --position 1 | region limits s --total-entries 100
+region status s | region plan s | region pause s eu --reason moved
 region resume s eu | region clear-resync s eu | region clear-resync s ap | region fail s eu | region fail s us --to ap
 region readmit s us | region heartbeat s us | region readmit s us | region switchover s us | region lease s
 region follow s --count 1 | region add s sa | region remove s us | region remove s ap | region remove s sa

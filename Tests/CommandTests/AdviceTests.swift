@@ -280,7 +280,7 @@ import TextFormats
         let doctor = try store.run("doctor", "--format", "table").output
         #expect(
             doctor.contains(
-                "2 dropped (by a limit, or discarded dead letters). Run: holdfast lost \(store.path) --region eu"
+                "2 dropped (by a limit or an operator). Run: holdfast lost \(store.path) --region eu"
             )
         )
         #expect(!doctor.contains("holdfast check"))

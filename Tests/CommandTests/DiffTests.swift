@@ -33,7 +33,8 @@ import Testing
         #expect(try rows(store.path, copy, "--region", "ap").isEmpty)
         let table = try Tool.run(["diff", store.path, copy, "--format", "table"])
         #expect(table.status == 1)
-        #expect(table.lines[0].contains("region  only in"))
+        #expect(table.lines[3] == "eu: 100 writes are queued only in a, and left the queue in b.")
+        #expect(table.lines.dropFirst(4).contains { $0.contains("region  only in") })
         #expect(table.output.contains("1-100"))
         // Writes that left the copy, and were never in the original.
         try #require(try Tool.run(["ack", copy, "--region", "eu", "--through", "510"]).status == 0)
@@ -59,6 +60,20 @@ import Testing
         #expect(queued.allSatisfy { $0["firstPosition"] == nil })
         let state = found.filter { $0["what"] as? String == "state" }
         #expect(state.count == 1)
+    }
+
+    @Test("the summary adds up scattered differences, also of a store in use") func summary() throws {
+        let (first, second) = (try ToolStore(), try ToolStore())
+        try first.run("append", "--region", "eu", input: ToolStore.lines(1...900))
+        // In another order, so that the writes are found through the index.
+        let kept = (1...900).filter { $0 % 3 > 0 }.sorted { $0 % 7 < $1 % 7 }.map { ToolStore.lines($0...$0) }
+        try second.run("append", "--region", "eu", input: kept.joined().replacing(#""v500""#, with: #""other""#))
+        let service = try Service(opening: second.path)
+        let sums = try rows(first.path, second.path, "--region", "eu", "--summary")
+        #expect(sums.map { $0["what"] as? String } == ["queued", "content", "state"])
+        #expect(sums.map { $0["writes"] as? Int } == [300, 1, nil])
+        #expect(try Tool.run(["diff", first.path, second.path, "--format", "table"]).lines.count < 35)
+        #expect(try service.close())
     }
 
     @Test("diff finds a pause even if no write is missing") func state() throws {

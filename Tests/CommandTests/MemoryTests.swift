@@ -65,11 +65,32 @@ import Testing
         }
         await store.close()
         let copy = made.directory.appending("copy")
-        let refused = try made.run("compact", "--to", copy, "--train-dictionary")
-        #expect(refused.status == 65 && !refused.isSignalled)
-        #expect(refused.talk.contains("without --train-dictionary"))
-        // Rewriting the store removes that key.
-        #expect(try made.run("compact", "--in-place", "--yes").status == 0)
-        #expect(try made.run("compact", "--in-place", "--yes", "--train-dictionary").status == 0)
+        let trained = try made.run("compact", "--to", copy, "--train-dictionary")
+        #expect(try object(trained.output)?["dictionary"] as? Int == 1, "\(trained.talk)")
+        #expect(try Tool.run(["check", copy, "--level", "full"]).status == 0)
+    }
+
+    @Test("the memory of a check does not grow with the entries") func entries() async throws {
+        var peaks: [Int] = []
+        for count in [1, 12] as [UInt64] {
+            let made = try ToolStore()
+            let store = try await open(made.path)
+            for start in (0..<count).map({ $0 * 50_000 }) {
+                let writes = (start..<(start + 50_000)).map { write($0, 0) }
+                _ = try await store.append(writes, to: [region], ifEpoch: nil, at: Timestamp(milliseconds: 0))
+            }
+            await store.close()
+            peaks.append(try peakKibibytes(["check", made.path, "--level", "full"]))
+        }
+        #expect(peaks[1] - peaks[0] < 6 << 10, "\(peaks)")
+    }
+
+    /// The largest resident size of the tool, which the shell reads from `/proc` until the tool has ended.
+    private func peakKibibytes(_ arguments: [String]) throws -> Int {
+        let script =
+            #""$@" > /dev/null & while now=$(grep VmHWM /proc/$!/status); do peak=$now; done; echo $peak; wait $!"#
+        let outcome = try Tool.run(["-c", script, "sh", Tool.path()] + arguments, program: "/bin/sh")
+        try #require(outcome.status == 0, "\(outcome.talk)")
+        return try #require(Int(outcome.output.filter(\.isNumber)))
     }
 }

@@ -23,7 +23,7 @@ import Testing
         """
 
     /// The verbs that refuse a URL.
-    private static let needFiles = ["check", "compact", "restore", "load", "replay", "drain", "crashtest"]
+    private static let needFiles = ["check", "compact", "restore", "load", "replay", "drain", "crashtest", "diff"]
 
     @Test("each verb does the same as with a path", arguments: StoreSetup.all.filter { $0.testDescription != "in use" })
     func verbs(state: StoreSetup) throws {

@@ -30,7 +30,8 @@ struct VerbUse: Sendable {
     /// The output without members that depend on the time, on the path, on the process that has the store open, or on
     /// whether it has merged small blocks yet.
     static func lasting(_ output: String) -> String {
-        let names = /uuid|oldestMs|fileBytes|openedBy|message|action|next|store|storedBytes|blocks/
+        let names =
+            /uuid|oldestMs|fileBytes|openedBy|message|action|next|store|storedBytes|compressionRatio|blocks|warning/
         return output.replacing(/"([A-Za-z]+)":("[^"]*"|[^,}]*)/) { member in
             member.output.1.wholeMatch(of: names) == nil ? member.output.0 : ""
         }
@@ -44,10 +45,11 @@ struct VerbUse: Sendable {
             "lost STORE", "dump STORE --entries-only", "history STORE", "snapshot STORE", "check STORE",
             "dlq list STORE", "dlq show STORE --region eu --position 7", "dlq export STORE",
             "region status STORE", "region plan STORE", "region limits STORE", "region replay STORE eu", "version",
-            "region lease STORE", "region follow STORE --count 1",
+            "region lease STORE", "region follow STORE --count 1", "diff STORE EQUAL", "stats STORE --kind delete",
+
         ].map { VerbUse(command: $0, kind: .reads) }
         + [
-            "digest STORE", "check STORE --level deep", "dump STORE --entries-only --consistent", "diff STORE EQUAL",
+            "digest STORE", "check STORE --level deep", "dump STORE --entries-only --consistent",
             "upgrade STORE",
         ].map { VerbUse(command: $0 + noWait, kind: .reads, needsClosed: true) }
         + [
@@ -118,6 +120,21 @@ extension VerbUse {
             facts.removeEntries(11...12, of: "eu")
         },
         changes("drain STORE --region ap --max 2") { $0.removeEntries(4...5, of: "ap") },
+        changes("drop STORE --region eu --key k14 --yes", needsRoom: true) { facts throws(Refusal) in
+            guard facts["eu entry 14"] != nil else { throw Refusal(status: 66) }
+            facts["eu entry 14"] = nil
+            facts["eu lost 14...14"] = "deleted"
+        },
+        changes("park STORE --region eu --position 14 --yes", needsRoom: true) { facts throws(Refusal) in
+            guard let entry = facts["eu entry 14"] else { throw Refusal(status: 66) }
+            facts["eu entry 14"] = nil
+            facts["eu dead 14"] = entry
+            facts["eu lost 14...14"] = "parked"
+        },
+        changes("move STORE --region ap --to-region sa --yes", needsRoom: true) { facts in
+            for position in 4...21 { facts["sa entry \(position - 3)"] = facts["ap entry \(position)"] }
+            facts.removeEntries(4...21, of: "ap")
+        },
         changes("replay STORE --region ap --once --exec cat") { $0.removeEntries(4...21, of: "ap") },
         changes("compact STORE --in-place --yes", needsClosed: true, needsRoom: true) { _ in },
         changes("upgrade STORE --yes", needsClosed: true) { _ in },

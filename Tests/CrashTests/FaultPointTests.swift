@@ -236,7 +236,7 @@ private struct KillTally {
                 + "\(tally.notReached), old \(tally.old), new \(tally.new), seed \(seed)"
         )
         #expect(tally.killed > 0 && tally.notReached == 0)
-        if ![.damage, .leftover].contains(scenario) { #expect(tally.old > 0 && tally.new > 0) }
+        if ![.damage, .leftover, .remove].contains(scenario) { #expect(tally.old > 0 && tally.new > 0) }
     }
 
     /// Whether a scenario has to test a point: a short run tests each point in one scenario only.
@@ -251,6 +251,7 @@ private struct KillTally {
         case .restore: [.restore, .buildProve, .buildComplete].contains(point)
         case .recover: [.recoverRead, .recoverQueue, .recover, .loadRow, .buildComplete].contains(point)
         case .load: [.loadBegin, .loadBlock, .loadRow, .loadFinish, .buildComplete].contains(point)
+        case .remove: [.removal, .commitBefore, .commitAfter].contains(point)
         case .work, .control, .compact: true
         }
     }
@@ -263,8 +264,14 @@ private struct KillTally {
         _ tally: inout KillTally
     ) async throws {
         var verifier = CrashVerifier(store: site.store, journal: site.journal, seed: site.seed)
-        if site.scenario != .recover { try Self.expectNone(&verifier, comment) }
+        if ![.recover, .remove].contains(site.scenario) { try Self.expectNone(&verifier, comment) }
         switch site.scenario {
+        case .remove:
+            let before = try StoreReader.open(template.site(false).store).entries(of: "eu").count
+            #expect([before, before - 2].contains(try StoreReader.open(site.store).entries(of: "eu").count), comment)
+            #expect(try site.run(life: 2).status == 0, comment)
+            #expect(try StoreReader.open(site.store).entries(of: "eu").count == before - 2, comment)
+            #expect(try StoreCheck.run(site.store, level: .full).isClean, comment)
         case .damage, .leftover:
             let again = try site.run(life: 2)
             #expect(again.status == 0, "\(comment): \(again.output)\(again.talk)")

@@ -23,6 +23,8 @@ enum KillScenario: String, Sendable, CaseIterable {
     case compact, train, copy, backup, restore, load
     /// Recovers a store whose newest meta page was torn.
     case recover
+    /// Parks entries in the middle of a queue.
+    case remove
 
     /// Whether the worker creates the store.
     var makesStore: Bool { self == .work || self == .control }
@@ -78,7 +80,7 @@ struct KillSite: Sendable {
             case .control: work + ["\(Self.operations)", "control"]
             case .damage: work + ["0", "empty"]
             case .leftover: work + ["2", "leave"]
-            case .compact, .train: [scenario.rawValue, store]
+            case .compact, .train, .remove: [scenario.rawValue, store]
             case .copy, .backup, .restore, .load, .recover: [scenario.rawValue, store, new]
             }
         return try Tool.run(arguments, program: Tool.worker, environment: environment)

@@ -37,6 +37,15 @@ package struct ToolStore {
         }
     }
 
+    /// The objects that a subcommand prints; throws if it fails.
+    package func rows(_ verb: String, _ arguments: String...) throws -> [[String: Any]] {
+        let outcome = try Tool.run(
+            verb.split(separator: " ").map(String.init) + [path] + arguments + ["--format", "jsonl"]
+        )
+        guard outcome.status == 0 else { throw Unexpected(outcome.talk) }
+        return try outcome.lines.compactMap { try object($0) }
+    }
+
     package func statistics(_ region: String) throws -> [String: Any] {
         let outcome = try run("queues", "--format", "jsonl")
         let rows = try outcome.lines.compactMap { try object($0) }

@@ -27,11 +27,13 @@ import ToolOptions
             CommandGroup(
                 name: "Inspect",
                 subcommands: [
-                    Info.self, Queues.self, Records.self, Get.self, Lost.self, Dump.self, History.self, Snapshot.self,
+                    Info.self, Queues.self, Stats.self, Records.self, Get.self, Lost.self, Dump.self, History.self,
+                    Snapshot.self,
                     Digest.self, Diff.self,
                 ]
             ),
             CommandGroup(name: "Deliver", subcommands: [Replay.self, Ack.self, Drain.self, DeadLetterQueue.self]),
+            CommandGroup(name: "Take entries out", subcommands: [Drop.self, Park.self, Move.self]),
             CommandGroup(name: "Fail over", subcommands: [Region.self, Replication.self]),
             CommandGroup(
                 name: "Maintain",
@@ -50,15 +52,19 @@ import ToolOptions
         let arguments = Array(CommandLine.arguments.dropFirst())
         do {
             try VerbCheck.run(arguments)
-            var command = try parse(commandLine: arguments)
-            if let report = (command as? any Interruptible)?.afterInterruption { await Interruption.report(report) }
-            if var command = command as? any AsyncParsableCommand {
-                try await command.run()
-            } else {
-                try command.run()
-            }
+            try await PassProgress.showing { try await run(arguments) }
         } catch {
             end(with: error)
+        }
+    }
+
+    @MainActor private static func run(_ arguments: [String]) async throws {
+        var command = try parse(commandLine: arguments)
+        if let report = (command as? any Interruptible)?.afterInterruption { await Interruption.report(report) }
+        if var command = command as? any AsyncParsableCommand {
+            try await command.run()
+        } else {
+            try command.run()
         }
     }
 

@@ -55,6 +55,7 @@ extension FailoverCommand {
             try transaction.setAttempts(attempts, at: place.position, of: region, queue: place.queue)
         case .park(let region, let entries):
             return .count(try transaction.park(entries, of: region, now: now), isLast: true)
+        case .remove(let step): return .count(try transaction.remove(step, now: now), isLast: true)
         case .retryDead(let region, let selection, let end):
             let settled = try transaction.retryDead(region, selection, below: end, now: now)
             return .count(settled.count, isLast: settled.isLast)

@@ -50,6 +50,8 @@ package enum FailoverCommand: Sendable, Hashable {
     case wal(WALCommand)
     /// An append that detects a restored outbox and counts late writes; from ``walVersion`` on.
     case appendFromOutbox([RegionID], [LogFrame])
+    /// Takes entries out of a queue for an operator; from ``removalVersion`` on.
+    case remove(RemovalStep)
     /// Another command, with conditions that are checked in its transaction; from ``contextVersion`` on.
     indirect case withContext(FailoverCommand, Context)
 
@@ -133,7 +135,7 @@ package enum FailoverCommand: Sendable, Hashable {
     }
 
     /// The newest version of the commands' effects that this program knows.
-    package static let versionMax: UInt32 = 5
+    package static let versionMax: UInt32 = 6
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     ///
     /// In older versions, the identity alone makes a write a duplicate.
@@ -144,6 +146,8 @@ package enum FailoverCommand: Sendable, Hashable {
     package static let walVersion: UInt32 = 4
     /// From this version on, every command can have an epoch condition, and the history has the causes of failovers.
     package static let contextVersion: UInt32 = 5
+    /// From this version on, an operator can drop, park and move queued entries.
+    package static let removalVersion: UInt32 = 6
 }
 
 /// The outcome of a command: a result, or a refusal that changed nothing.
@@ -154,7 +158,7 @@ package enum FailoverOutcome: Sendable, Hashable {
     case appended([AppendReceipt])
     case acknowledged(AcknowledgeReceipt)
     case drained(DrainReceipt)
-    /// The number of entries that were parked or of dead letters that were settled, and whether these were the last
+    /// The number of entries that were parked or removed, or of dead letters that were settled, and whether these were the last
     /// ones; or the number of a new closing; or the fence of the write-ahead log.
     case count(UInt64, isLast: Bool)
     case refused(HoldfastError)

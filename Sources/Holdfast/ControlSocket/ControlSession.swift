@@ -57,6 +57,9 @@ package final class ControlSession: Sendable {
             return ControlMessage("ok", FailoverOutcome.promotion(try await changeLead(request, target, tell)).members)
         case "configure": return ControlMessage("ok", ["events": try await configure(request, target)])
         case "retry-dead": return try await retry(request, target)
+        case "remove":
+            let step = try request.read { (members) throws(JSONError) in try RemovalStep(members, by: caller) }
+            return ControlMessage("ok", try await target.perform(.remove(step), if: try Self.context(request)).members)
         case "accept-clock":
             let before = target.now
             try await target.acceptClock()

@@ -107,6 +107,9 @@ extension OwnQueues: ControlTarget {
             return .count(try await controller.retryDeadLetters(region, selection, context), isLast: true)
         case .dropDead(let region, let selection, _):
             return .count(try await controller.dropDeadLetters(region, selection, context), isLast: true)
+        case .remove(let step):
+            let puts = try await read { (view) throws(HoldfastError) in try view.puts(of: step) }
+            return try await controller.execute(command, adding: puts)
         case .setLimits(let region, let limits): try await controller.setLimits(limits, for: region, context)
         case .setTotalLimits(let limits): try await controller.setTotalLimits(limits, context)
         default: return try await controller.execute(command, adding: puts)

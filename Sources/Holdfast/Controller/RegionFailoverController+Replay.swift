@@ -178,14 +178,15 @@ extension RegionFailoverController {
             }
             let left = deadline.map { $0 - clock.source.elapsedMilliseconds }
             guard left ?? 1 > 0 else {
+                let pending = min(row.entries, point.through - row.headPosition + 1)
                 var error = HoldfastError(
                     code: .replayPending,
                     message:
-                        "Region '\(point.region)' has still to receive \(point.through - row.headPosition + 1) of the "
+                        "Region '\(point.region)' has still to receive \(pending) of the "
                         + "entries up to position \(point.through). Nothing changed: wait again, or check its replay.",
                     region: point.region
                 )
-                error.count = point.through - row.headPosition + 1
+                error.count = pending
                 throw error
             }
             if let left {

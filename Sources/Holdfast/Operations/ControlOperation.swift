@@ -120,6 +120,7 @@ package struct ControlOperation: Sendable {
         "drop-dead": Self(.operate, selection) { (request) throws(JSONError) in
             .dropDead(try request.region(), try DeadLetterSelection(request), below: .max)
         },
+        "remove": Self(.operate, RemovalStep.names + ["epoch"]),
         "accept-clock": Self(.operate, []),
     ]
 
@@ -192,6 +193,7 @@ extension ControlMessage {
             self.init("park", members)
         case .retryDead(let region, let selection, _): self.init("retry-dead", selection.members(region))
         case .dropDead(let region, let selection, _): self.init("drop-dead", selection.members(region))
+        case .remove(let step): self.init("remove", step.members)
         case .setLease(let milliseconds): self.init("set-lease", ["leaseMs": milliseconds])
         case .wal(.reset(let log, _)): self.init("wal-reset", ["log": log])
         case .wal(.skip(let region)): self.init("wal-skip", ["region": region])

@@ -218,6 +218,12 @@ final class RegionReplay: Sendable {
         guard var reading = try await read(from: nil, allowance, look, progress), !reading.head.entries.isEmpty,
             try await !parkFollowers(&reading.head, look.settings, &progress)
         else { return }
+        if isSearching(look, progress), look.row.hasGaps {
+            // With gaps, positions overestimate the suspects, so halve the positions themselves.
+            let (first, through) = (reading.head.entries.firstPosition, progress.suspectThrough)
+            let last = first + (through - min(through, first)) / 2
+            reading.head.entries = reading.head.entries.prefix { $0.position <= last }
+        }
         if let target = pipelineTarget(look) {
             return try await pipeline(reading, to: target, claim: claim, look, &progress)
         }

@@ -208,12 +208,23 @@ package struct ClusterRestore: Sendable {
                     + "\(queue.rawBytes). Nothing was changed. Raise that region's limit in bytes first."
             )
         }
-        // A replica takes a gap for damage of its own disk, and all replicas would have it.
-        guard let queue = found.queues.first(where: { $0.entries != $0.nextPosition - $0.headPosition }) else { return }
+        // A replica takes a gap that no operator has cut for damage of its own disk, and all replicas would have it.
+        let damaged = try StoreReader.open(source).look { (view) throws(HoldfastError) -> RegionID? in
+            for (region, row) in try view.regionRows() where row.hasGaps {
+                var positions = row.entries
+                try view.forEachRemoval(of: region, queue: row.number, from: row.headPosition) { gap in
+                    positions += UInt64(gap.count)
+                    return true
+                }
+                if positions != row.nextPosition - row.headPosition { return region }
+            }
+            return nil
+        }
+        guard let damaged else { return }
         throw HoldfastError(
             code: .damaged,
             message:
-                "The queue of region '\(queue.region)' in '\(source)' has a gap from a recovery, which replicas cannot skip. "
+                "The queue of region '\(damaged)' in '\(source)' has a gap from a recovery, which replicas cannot skip. "
                 + "Nothing was changed. Deliver that queue from a local store first."
         )
     }

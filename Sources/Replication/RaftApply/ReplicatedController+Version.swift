@@ -17,6 +17,7 @@ extension ReplicatedController {
     /// | 3 | A failover prefers regions that are not behind, and can be given the next primary. The tool can drain a queue, and drop what exceeds its limits. Leases, and a switchover under load |
     /// | 4 | Write-ahead replication. The store detects a restored outbox, and counts the late writes of a former primary |
     /// | 5 | Every change checks its epoch condition atomically. The history says who has changed the primary, and why |
+    /// | 6 | An operator can drop, park and move queued entries |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
     ///   error of the proposal, such as `outcomeUnknown`.

@@ -73,6 +73,14 @@ extension ReplicatedQueues: ControlTarget {
             try await controller.requireNewRules(for: "drain", of: region, "the tool cannot drain a queue")
         case .dropExcess(let region):
             try await controller.requireNewRules(for: "dropExcess", of: region, "only an append drops entries")
+        case .remove(let step):
+            let (region, lack) = (step.intent.region, "queued entries cannot be removed")
+            try await controller.requireNewRules(
+                for: "remove",
+                of: region,
+                lack,
+                version: FailoverCommand.removalVersion
+            )
         case .wal:
             let lack = "there is no write-ahead replication"
             try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: FailoverCommand.walVersion)

@@ -23,12 +23,32 @@ package struct KeptChanges: Sendable, Hashable {
     /// Who has caused the changes of the primary; stored in a row of its own.
     package var causes = LeadCauses()
 
+    /// The last removals of entries by operators, oldest first; stored in a row of its own.
+    package private(set) var removals: [Removal] = []
+    /// The writes that have left each queue undelivered, by the queue's number; stored in one row per queue.
+    package var departures: [UInt32: DepartureLog] = [:]
+
     package init() {}
 
     /// The rows of the superblock that store this value, without empty ones.
     package var rows: [(key: [UInt8], fields: [UInt8])] {
-        [(key: Self.key, fields: encoded()), (key: LeadCauses.key, fields: causes.encoded())].filter {
-            !$0.fields.isEmpty
+        historyRows + departures.map { (key: DepartureLog.key(queue: $0.key), fields: $0.value.encoded()) }
+    }
+
+    /// The same without the rows of ``departures``, which change far more often.
+    package var historyRows: [(key: [UInt8], fields: [UInt8])] {
+        [
+            (key: Self.key, fields: encoded()), (key: LeadCauses.key, fields: causes.encoded()),
+            (key: Removal.key, fields: removals.flatMap { $0.encoded() }),
+        ].filter { !$0.fields.isEmpty }
+    }
+
+    /// Adds a removal, or its entries to an earlier transaction of the same operation.
+    package mutating func add(_ removal: Removal) {
+        if let index = removals.lastIndex(where: { $0.intent == removal.intent }) {
+            removals[index].entries &+= removal.entries
+        } else {
+            removals = (removals + [removal]).suffix(Removal.countMax)
         }
     }
 
@@ -40,7 +60,20 @@ package struct KeptChanges: Sendable, Hashable {
             if found.last?.number ?? 0 >= changes.last?.number ?? 0 { changes = found }
         case LeadCauses.key:
             for (epoch, cause) in try LeadCauses(decoding: fields).byEpoch { causes.add(cause, epoch: epoch) }
-        default: return false
+        case Removal.key:
+            var reader = ByteReader(fields)
+            var found: [Removal] = []
+            while reader.remaining > 0 { found.append(try Removal(&reader)) }
+            func age(_ list: [Removal]) -> (Int64, UInt64) {
+                (list.last?.at.milliseconds ?? .min, list.last?.entries ?? 0)
+            }
+            if age(found) >= age(removals) { removals = found }
+        default:
+            guard let queue = DepartureLog.queue(of: key) else { return false }
+            let (found, known) = (try DepartureLog(decoding: fields), departures[queue] ?? DepartureLog())
+            if (found.identityCount, found.positionCount) >= (known.identityCount, known.positionCount) {
+                departures[queue] = found
+            }
         }
         return true
     }

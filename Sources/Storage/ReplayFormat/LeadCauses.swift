@@ -1,6 +1,6 @@
 private import Bytes
 
-/// Who has changed the acting primary, and why.
+/// Who has changed the acting primary or removed entries, and why.
 package struct LeadCause: Sendable, Hashable {
     /// The maximum length of ``caller`` and of ``reason``, in UTF-8 bytes.
     package static let bytesMax = 255
@@ -15,7 +15,7 @@ package struct LeadCause: Sendable, Hashable {
         (self.caller, self.reason) = (Self.truncated(caller), Self.truncated(reason))
     }
 
-    private static func truncated(_ text: String) -> String {
+    static func truncated(_ text: String) -> String {
         var bytes = 0
         return String(
             text.prefix { character in
@@ -33,10 +33,10 @@ package struct LeadCause: Sendable, Hashable {
         reason = try Self.text(&reader)
     }
 
-    private static func text(_ reader: inout ByteReader) throws(FormatError) -> String {
+    static func text(_ reader: inout ByteReader) throws(FormatError) -> String {
         let length = Int(try reader.byte("text length"))
         guard let text = String(validating: try reader.array(length, "text"), as: UTF8.self) else {
-            throw FormatError("the cause of a change of the primary is not UTF-8")
+            throw FormatError("a text of the history is not UTF-8")
         }
         return text
     }

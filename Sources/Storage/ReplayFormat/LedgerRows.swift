@@ -17,6 +17,10 @@ package struct LostRow: Sendable, Hashable {
         case missing = 5
         /// They were dead letters, and were dropped on request.
         case discarded = 6
+        /// An operator deleted them from the queue.
+        case deleted = 7
+        /// An operator moved them from the queue to the dead letters, which account for them from then on.
+        case parked = 8
 
         /// The name that the tool prints.
         package var name: String { String(describing: self) }
@@ -74,6 +78,15 @@ package struct LostRow: Sendable, Hashable {
 }
 
 extension LostRow {
+    /// Whether the row stands for a gap that an operator has cut into the queue.
+    ///
+    /// If exactly the entries of a ``Reason/parked`` row are discarded later, the new row has the same key. It then keeps
+    /// the anchor, which marks it as the record of the gap.
+    package var isRemoval: Bool { reason == .deleted || reason == .parked || reason == .discarded && anchor != .zero }
+
+    /// Whether the row explains why no block has its positions.
+    package var isGap: Bool { reason == .damaged || reason == .missing || isRemoval }
+
     /// Verifies and decodes a stored pair.
     package static func read(_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) -> (LostKey, LostRow) {
         let fields = try Row.open(value, key: key, in: .lost)

@@ -48,9 +48,9 @@ package enum RowRules {
         }
         guard place.first > 0, place.queue > 0 else { throw FormatError("positions and queues are counted from 1") }
         switch row.reason {
-        case .dropped, .expired, .discarded:
+        case .dropped, .expired:
             guard row.anchor == .zero else { throw FormatError("entries that were \(row.reason.name) have an anchor") }
-        case .removed, .damaged, .missing: break
+        case .removed, .damaged, .missing, .discarded, .deleted, .parked: break
         }
         guard row.reason == .damaged || row.block.isEmpty else {
             throw FormatError("a row of the table 'lost' has \(row.block.count) bytes too many")

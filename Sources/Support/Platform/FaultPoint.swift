@@ -70,6 +70,8 @@ package enum FaultPoint: String, Sendable, CaseIterable {
     case retry
     /// Dead letters have been discarded.
     case discard
+    /// An operator's entries have been removed from their queue.
+    case removal
     /// A damaged or missing range has been recorded in the table `lost`.
     case quarantine
 

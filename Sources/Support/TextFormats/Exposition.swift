@@ -12,7 +12,7 @@ extension MetricName {
         case .acknowledgedWrites: (.counter, "Entries that left the queue because the region received them.")
         case .drainedWrites: (.counter, "Entries that left the queue by a drain.")
         case .droppedWrites:
-            (.counter, "Entries that a limit dropped: the oldest ones to make room, and those that were too old.")
+            (.counter, "Entries that were dropped: to make room, for their age, or by an operator.")
         case .parkedWrites: (.counter, "Entries that the region refused too often, and that became dead letters.")
         case .retriedWrites: (.counter, "Dead letters that were queued again.")
         case .discardedWrites: (.counter, "Dead letters that were discarded.")

@@ -2,27 +2,63 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// An event of the history, with the cause of a change of the primary.
-package struct HistoryEntry: Sendable, JSONValue {
-    package let number: UInt64
-    package let event: FailoverEvent
-    /// Nil for other events, and for a change by a call of the library or by an earlier release.
-    package let cause: LeadCause?
+/// An entry of the history.
+package enum HistoryEntry: Sendable, JSONValue {
+    /// `cause` is set for a change of the primary, unless a call of the library or an earlier release has made it.
+    case event(number: UInt64, FailoverEvent, cause: LeadCause?)
+    case removal(Removal)
+
+    package var region: RegionID? {
+        switch self {
+        case .event(_, let event, _): event.region
+        case .removal(let removal): removal.intent.region
+        }
+    }
 
     /// The entry in the format of `holdfast history` and `GET /history`.
     package var json: JSON {
-        guard let cause, let members = Members(json: event.json) else { return event.json }
-        let more: Members = ["by": cause.caller, "reason": cause.reason.isEmpty ? nil : cause.reason]
-        return .object(members.all + more.all)
+        switch self {
+        case .event(_, let event, let cause):
+            guard let cause, let members = Members(json: event.json) else { return event.json }
+            return .object(members.all + cause.members.all)
+        case .removal(let removal):
+            let intent = removal.intent
+            let members: Members = [
+                "event": removal.name, "region": intent.region, "atMs": removal.at, "entries": removal.entries,
+                "first": intent.positions.lowerBound, "last": intent.positions.upperBound,
+                "target": intent.target.isEmpty ? nil : intent.target,
+            ]
+            return .object(members.all + intent.cause.members.all)
+        }
     }
+}
+
+extension Removal {
+    /// The name among the events of the history.
+    package var name: String {
+        switch intent.action {
+        case .drop: "dropped"
+        case .park: "parked"
+        case .move: "moved"
+        }
+    }
+}
+
+extension LeadCause {
+    fileprivate var members: Members { ["by": caller, "reason": reason.isEmpty ? nil : reason] }
 }
 
 extension StoreView {
     /// The history, oldest first.
     package func historyEntries() throws(HoldfastError) -> [HistoryEntry] {
-        let causes = keptChanges().causes.byEpoch
-        return try longHistory().map { number, event in
-            HistoryEntry(number: number, event: event, cause: event.lead.flatMap { causes[$0.epoch] })
+        let kept = keptChanges()
+        var (entries, removals) = ([HistoryEntry](), kept.removals[...])
+        for (number, event) in try longHistory() {
+            while let removal = removals.first, removal.nextEvent <= number {
+                entries.append(.removal(removals.removeFirst()))
+            }
+            entries.append(.event(number: number, event, cause: event.lead.flatMap { kept.causes.byEpoch[$0.epoch] }))
         }
+        return entries + removals.map(HistoryEntry.removal)
     }
 }

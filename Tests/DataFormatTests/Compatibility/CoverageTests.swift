@@ -34,7 +34,7 @@ private struct Uses {
         guard table.hasRows else { return try take(value, codec) }
         let fields = try Row.open(value.span, key: key, in: table)
         switch table {
-        case .superblock: superblock.insert(String(decoding: key, as: UTF8.self))
+        case .superblock: superblock.insert(String(String(decoding: key, as: UTF8.self).prefix { $0 != "/" }))
         case .regions:
             regionFlags |= fields[1]
             overflows.insert(try RegionRow(decoding: fields.span).limits.overflow)
@@ -127,8 +127,10 @@ private struct FrameCodecs {
         #expect(uses.roles.count == 4 && uses.states.count == 4, "\(uses.roles) \(uses.states)")
         #expect(uses.settingsFlags == 7 && uses.exhaustions == Set(ReplaySettings.Exhaustion.allCases))
         #expect(uses.limitFlags == 3)
-        // No program opens an incomplete store. `KeptChanges` has a row with a name of its own.
-        let names = Set(Superblock.Name.allCases.map(\.rawValue)).subtracting(["incomplete"]).union(["changes"])
+        // No program opens an incomplete store. `KeptChanges` has rows with names of their own.
+        let names = Set(Superblock.Name.allCases.map(\.rawValue)).subtracting(["incomplete"]).union([
+            "changes", "removals", "departures",
+        ])
         #expect(uses.superblock == names)
         #expect(uses.kinds == Set(OutstandingWrite.Kind.allCases))
         #expect(uses.isLarge)

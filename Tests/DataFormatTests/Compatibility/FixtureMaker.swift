@@ -68,6 +68,7 @@ struct FixtureMaker {
         try keep("empty", directory.appending("empty"))
         try await makeQueues()
         try await makeLeft()
+        try await makeRemoved()
         try await makeFailover()
         try await makeHistory()
         try await makeLeases()
@@ -217,6 +218,21 @@ struct FixtureMaker {
         try await makeFloor(second)
         await second.close()
         try keep("left", directory.appending("left"))
+    }
+
+    /// Makes gaps that an operator has cut: inside a block, across two, and at the end of a queue.
+    private func makeRemoved() async throws {
+        let controller = try await create("removed")
+        for start in [1, 21] as [UInt64] { try await controller.append(writes(start...(start + 19)), to: "eu") }
+        let queue = try await controller.store.statistics(of: "eu").queue
+        _ = try await controller.execute(.remove(.move, [2], of: "eu", queue: queue))
+        _ = try await controller.execute(.remove(.drop, [5, 20, 21, 40], of: "eu", queue: queue))
+        _ = try await controller.execute(.remove(.park, [9, 12, 30], of: "eu", queue: queue))
+        _ = try await controller.retryDeadLetters("eu", .positions([9]))
+        _ = try await controller.dropDeadLetters("eu", .positions([12]))
+        _ = try await controller.execute(.remove(.drop, [41], of: "eu", queue: queue))
+        await controller.close()
+        try keep("removed", directory.appending("removed"))
     }
 
     /// Appends from seventeen incarnations, so that the first is forgotten and becomes the floor.

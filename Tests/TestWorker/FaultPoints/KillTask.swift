@@ -3,6 +3,7 @@ import HoldfastTesting
 import ReplayFormat
 import ReplayStore
 import StoreTools
+import TestSupport
 
 /// The subcommands that tests kill at a fault point.
 enum KillTask {
@@ -38,9 +39,20 @@ enum KillTask {
             let report = try StoreRecover.run(arguments[1], to: arguments[2], now: time)
             guard report.isComplete else { throw HoldfastError(code: .damaged, message: "\(report)") }
         case ("load", 3): try load(arguments[1], to: arguments[2])
+        case ("remove", 2): try await park(in: arguments[1])
         case ("serve", 3): try await ServedStore.run(arguments[1], arguments[2])
         default: usage()
         }
+    }
+
+    /// Parks two entries in the middle of the queue of `eu`.
+    private static func park(in store: String) async throws {
+        let controller = try await RegionFailoverController.open(at: store, options: .testing())
+        let queues = OwnQueues(controller)
+        let queue = try await queues.store.statistics(of: "eu")
+        let positions = [queue.nextPosition - 400, queue.nextPosition - 100]
+        _ = try await queues.perform(.remove(.park, positions, of: "eu", queue: queue.queue), adding: [])
+        await controller.close()
     }
 
     /// Loads the contents that a dump of the store would have, without the text.

@@ -16,26 +16,24 @@ extension DeadLetterQueue {
                 """
         )
 
-        @OptionGroup var argument: StoreArgument
-        @Option(help: "The region that has not received them.", completion: .regions, transform: regionArgument)
-        var region: RegionID
-        @OptionGroup var selection: Selection
+        @OptionGroup var changed: Changed
         @Flag(help: "Apply the plan (default: print it).")
         var yes = false
         @OptionGroup var format: FormatOption
 
-        func validate() throws { try selection.checkGiven() }
+        private var argument: StoreArgument { changed.argument }
+        private var region: RegionID { changed.region }
 
         var afterInterruption: String? {
             yes ? "Some dead letters may have been dropped. 'holdfast dlq list' shows those that are left." : nil
         }
 
         func run() async throws {
-            guard yes else { return try printPlan() }
+            let (selection, found) = try changed.find()
+            guard yes else { return try printPlan(selection, found) }
             let (dropped, left) = try await argument.withStore { store in
-                let found = try await store.deadPositions(region, selection.selection)
-                try selection.checkFound(found, region, argument.store)
-                let dropped = try await store.execute(.dropDead(region, selection.selection, below: .max)).settled.count
+                let dropped = try await store.execute(.dropDead(region, selection.letters(found), below: .max)).settled
+                    .count
                 return (dropped, try await store.statistics(of: region).dead)
             }
             try format.forObject.print([
@@ -43,13 +41,8 @@ extension DeadLetterQueue {
             ])
         }
 
-        private func printPlan() throws {
-            var found: Set<UInt64> = []
-            try argument.openReader().eachDeadLetter(region, selection.selection) {
-                found.insert($0.position)
-            }
-            try selection.checkFound(found, region, argument.store)
-            let ranges = Self.ranges(found)
+        private func printPlan(_ selection: EntrySelection, _ found: Set<UInt64>) throws {
+            let ranges: [ClosedRange<UInt64>] = found.sorted().reduce(into: []) { $0.extend(by: $1) }
             // The most ranges that the plan lists; all dead letters are counted.
             let named = ranges.prefix(1000)
             let never = "'\(region)' will not receive \(found.count == 1 ? "it" : "them") from this store"
@@ -63,18 +56,6 @@ extension DeadLetterQueue {
                 ],
                 next: "holdfast dlq drop \(shellQuoted(argument.store)) --region \(region) \(selection.words) --yes"
             )
-        }
-
-        private static func ranges(_ positions: Set<UInt64>) -> [ClosedRange<UInt64>] {
-            var ranges: [ClosedRange<UInt64>] = []
-            for position in positions.sorted() {
-                if let last = ranges.last, last.upperBound + 1 == position {
-                    ranges[ranges.count - 1] = last.lowerBound...position
-                } else {
-                    ranges.append(position...position)
-                }
-            }
-            return ranges
         }
     }
 }

@@ -17,14 +17,11 @@ extension DeadLetterQueue {
         )
 
         @OptionGroup var printed: Printed
-        @Option(help: "How values are printed: hex, base64 or utf8.")
-        var values = ValueForm.base64
+        @Option(help: "How values are printed.")
+        var values = ByteForm.base64
 
-        func validate() throws {
-            try values.checkCarriesBytes("dlq export")
-            try printed.check()
-        }
+        func validate() throws { try values.check("dlq export") }
 
-        func run() throws { try printed.print(values, .jsonl) }
+        func run() throws { try printed.print(values.form, .jsonl) }
     }
 }

@@ -20,8 +20,6 @@ extension DeadLetterQueue {
         var values = ValueForm.lengthAndHash
         @OptionGroup var format: FormatOption
 
-        func validate() throws { try printed.check() }
-
         func run() throws { try printed.print(values, format.forList) }
     }
 }

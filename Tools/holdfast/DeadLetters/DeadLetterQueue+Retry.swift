@@ -12,7 +12,7 @@ extension DeadLetterQueue {
                 old value. Then nothing is queued, and the exit code is 1. Choose:
 
                   --drop-replaced   if a write replaces the whole value of its key
-                  --force           if every write counts, or the receiver compares times or clocks
+                  --force           if every write counts, or the receiver compares times
 
                 Under 'parkKey', all dead letters of a key must be retried together, because a write is parked again \
                 while its key has another dead letter. A selection with only some of them is refused with exit code 1.
@@ -22,18 +22,17 @@ extension DeadLetterQueue {
                 """
         )
 
-        @OptionGroup var argument: StoreArgument
-        @Option(help: "The region that has not received them.", completion: .regions, transform: regionArgument)
-        var region: RegionID
-        @OptionGroup var selection: Selection
+        @OptionGroup var changed: Changed
         @Flag(help: "Discard the dead letters whose key has a newer write in the queue, and retry the others.")
         var dropReplaced = false
         @Flag(help: "Retry all, also behind newer writes of their keys.")
         var force = false
         @OptionGroup var format: FormatOption
 
+        private var argument: StoreArgument { changed.argument }
+        private var region: RegionID { changed.region }
+
         func validate() throws {
-            try selection.checkGiven()
             if dropReplaced, force { throw ValidationError("Give only one of --drop-replaced and --force.") }
         }
 
@@ -42,12 +41,15 @@ extension DeadLetterQueue {
         }
 
         func run() async throws {
+            let (selection, found) = try changed.find()
             let (retried, dropped, left) = try await argument.withStore { store in
-                let found = try await store.deadPositions(region, selection.selection)
-                try selection.checkFound(found, region, argument.store)
                 // The check runs here, so that it also protects a service of an earlier release.
                 let checked: Members = ["force": store.usesSocket ? nil : true]
-                let retry = GuardedRetry(region, selection.selection, force ? .retry : dropReplaced ? .drop : .refuse)
+                let retry = GuardedRetry(
+                    region,
+                    selection.letters(found),
+                    force ? .retry : dropReplaced ? .drop : .refuse
+                )
                 let head = try await store.statistics(of: region).headPosition
                 let dead = force ? [] : try await store.deadPositions(region, .all)
                 let outcome = try await retry.run(store) { (command) async throws(HoldfastError) in
@@ -55,7 +57,7 @@ extension DeadLetterQueue {
                     return try await store.execute(command, checked)
                 }
                 switch outcome {
-                case .refused(let refusal): throw failure(refusal)
+                case .refused(let refusal): throw failure(refusal, selection)
                 case .done(let retried, let dropped):
                     try await warnOfDelivered(store, first: found.subtracting(dropped).min(), dead, head: head)
                     return (retried, dropped.count, try await store.statistics(of: region).dead)
@@ -68,7 +70,7 @@ extension DeadLetterQueue {
             ])
         }
 
-        private func failure(_ refusal: GuardedRetry.Refusal) -> Failure {
+        private func failure(_ refusal: GuardedRetry.Refusal, _ selection: EntrySelection) -> Failure {
             let command = "holdfast dlq retry \(shellQuoted(argument.store)) --region \(region)"
             switch refusal {
             case .replaced(let positions):

@@ -25,14 +25,14 @@ extension DeadLetterQueue {
         @OptionGroup var format: FormatOption
 
         func run() throws {
-            let reader = try argument.openReader()
-            guard let letter = try reader.deadLetters(region, .positions([position]), from: position).letters.first
-            else {
-                var missing = Selection()
-                missing.positions = [position]
-                return try missing.checkFound([], region, argument.store)
+            let selection = EntrySelection(positions: [position])
+            var found: DeadLetter?
+            try argument.openReader().eachDeadLetter(region, selection) { letter in
+                found = letter
+                return false
             }
-            try format.forObject.print(letter.fields(values))
+            guard let found else { return try selection.checkLetters([], region, argument.store) }
+            try format.forObject.print(found.fields(values))
         }
     }
 }

@@ -74,11 +74,11 @@ extension Examination {
         let rest = "\(shellQuoted(store)) --region \(queue.region)"
         if problems.contains(.needsResync) {
             let message = "Writes for this region are missing, so replay alone cannot bring it up to date."
-            let action = advice("region clear-resync", "\(queue.region)", state)
+            let action = advice("region clear-resync", "--region \(queue.region)", state)
             warn(queue, message, "First copy the data to it. \(action)")
         }
         let gone = [
-            ("dropped (by a limit, or discarded dead letters)", queue.dropped), ("lost to damage", queue.lost),
+            ("dropped (by a limit or an operator)", queue.dropped), ("lost to damage", queue.lost),
         ].filter { $0.1 > 0 }.map { "\($0.1) \($0.0)" }
         if !gone.isEmpty {
             warn(queue, "Entries that this region never received: \(gone.text).", "Run: holdfast lost \(rest)")
@@ -132,7 +132,11 @@ extension Examination {
     private mutating func explainPause(_ queue: QueueStatistics, _ state: StoreState) {
         let why = queue.pauseReason.isEmpty ? "" : " (\(queue.pauseReason))"
         let until = queue.pausedUntil.map { " until \($0.text)" } ?? ""
-        warn(queue, "Replay to this region is paused\(until)\(why).", advice("region resume", "\(queue.region)", state))
+        warn(
+            queue,
+            "Replay to this region is paused\(until)\(why).",
+            advice("region resume", "--region \(queue.region)", state)
+        )
     }
 
     /// `error`: That of the last send, if the store's service knows it.
@@ -145,7 +149,7 @@ extension Examination {
             let remedy =
                 state.wal == nil
                 ? "Mend the receiver, or set refused writes aside. "
-                    + advice("region replay", "\(queue.region) --attempts-max 5 --exhausted park", state)
+                    + advice("region replay", "--region \(queue.region) --attempts-max 5 --exhausted park", state)
                 : "Fix the cause, such as an older version of your program; the entry is retried until it applies."
             warn(
                 queue,
@@ -187,7 +191,7 @@ extension Examination {
         if status.awaitsReadmission, state.wal != nil, queue.needsResync { return }
         let message = "This region is \(status.role.rawValue) and \(status.state.rawValue)"
         guard status.awaitsReadmission else {
-            let action = advice("region heartbeat", "\(status.region)", state)
+            let action = advice("region heartbeat", "--region \(status.region)", state)
             return warn(queue, "\(message).", "Wait until the region is reachable. \(action)")
         }
         let most = FailoverMachine.advisedMaximumPending(queue.entries)
@@ -196,7 +200,7 @@ extension Examination {
             queue,
             "\(message): it cannot lead until it is readmitted. "
                 + "\(counted(queue.entries, "write is", "writes are")) still on the way to it.",
-            advice("region readmit", "\(status.region)\(pending)", state)
+            advice("region readmit", "--region \(status.region)\(pending)", state)
         )
     }
 }

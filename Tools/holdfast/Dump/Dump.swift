@@ -28,8 +28,8 @@ struct Dump: ParsableCommand, Interruptible {
     var entriesOnly = false
     @Flag(help: "Dump one consistent state; refused while another process has the store open.")
     var consistent = false
-    @Option(help: "How values are printed: hex, base64 or utf8.")
-    var values = ValueForm.base64
+    @Option(help: "How values are printed.")
+    var values = ByteForm.base64
 
     func validate() throws {
         guard !consistent || !RemoteNode.isURL(argument.path.given) else {
@@ -37,7 +37,7 @@ struct Dump: ParsableCommand, Interruptible {
                 "--consistent needs a store that no process has open, so it does not work with a URL."
             )
         }
-        guard values.carriesBytes else {
+        guard values.form.carriesBytes else {
             throw ValidationError("A dump needs the values: --values must be hex, base64 or utf8.")
         }
     }
@@ -80,9 +80,10 @@ struct Dump: ParsableCommand, Interruptible {
         let queue = QueueReader(reader, name, row, beyond: region.beyond)
         var left: [ClosedRange<UInt64>] = []
         // Reading an option for each entry takes too long.
-        let values = values
+        let values = values.form
         if region.through >= region.head {
             let range = region.head...region.through
+            var done: UInt64 = 0
             try queue.forward(range) { block in
                 switch block {
                 case .damaged(let position, let reason):
@@ -90,11 +91,14 @@ struct Dump: ParsableCommand, Interruptible {
                         argument.store,
                         "Region \(name), block at position \(position): \(reason). The dump ends here."
                     )
+                case .gap(let positions) where region.gaps?.areNoted(positions) == true: break
                 case .gap(let positions): left += try explain(positions, name, row, queue)
                 case .entries(let entries):
                     for entry in entries where range.contains(entry.position) {
                         try printer.entry(entry.json(name, values))
                     }
+                    done += UInt64(entries.count)
+                    StoreProgress.note(.read, done, of: UInt64(range.count))
                 }
                 return true
             }
@@ -112,12 +116,11 @@ struct Dump: ParsableCommand, Interruptible {
         _ row: RegionRow,
         _ queue: QueueReader
     ) throws -> [ClosedRange<UInt64>] {
-        let gaps = try queue.gaps()
+        let gaps = try queue.gaps(at: positions)
         let missing = gaps.missing(in: positions)
         guard missing.isEmpty else { throw Failure.missing(region, missing, argument.store, " The dump ends here.") }
         let left = gaps.left(in: positions)
-        let isKnown = left.isEmpty && gaps.row?.counters.lost == row.counters.lost
-        if !isKnown, !entriesOnly, let otherwise = Self.otherwise(row, gaps.row) {
+        if !entriesOnly, let otherwise = Self.otherwise(row, gaps.row) {
             throw Failure(
                 .inUse,
                 "Region \(region): \(otherwise) during the dump, before they were read. The dump ends here, because "

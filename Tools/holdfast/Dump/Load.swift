@@ -102,7 +102,8 @@ struct Load: ParsableCommand, Interruptible {
                 Field("store", store), Field("storeUUID", identity.description), Field("entries", loader.entries),
             ])
         }
-        try Output().print(["Loaded \(loader.entries) entries into \(store), with the identity \(identity)."])
+        let result = "Loaded \(loader.entries) entries into \(store), with the identity \(identity)."
+        try Output().print(wrapped(printable(result), to: Output.terminalColumns))
     }
 
     private func malformed(_ line: UInt64, _ reason: String) -> Failure {

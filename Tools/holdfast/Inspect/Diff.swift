@@ -1,16 +1,20 @@
 import ArgumentParser
 import Holdfast
 import StoreTools
+import TextFormats
 
 struct Diff: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "diff",
-        abstract: "Compare two stores, and list the writes that only one of them has.",
+        abstract: "Compare two stores, and show the writes that only one of them has.",
         discussion: """
-            Each row is a range of writes: queued in one store only, with their state in the other (never accepted, \
-            left the queue, forgotten); accepted in one store only; or queued in both with different content. \
-            Positions are given where they are comparable. Other differences have a row 'state'. Both stores must be \
-            closed, and are checked first. The exit code is 0 if they are equal, and 1 if they differ.
+            A table begins with a summary, and then lists the first ranges of writes: queued in one store only, with \
+            their state in the other (never accepted, left the queue, forgotten); accepted in one store only; or \
+            queued in both with different content. Positions are given where they are comparable. Other differences \
+            have a row 'state'. The other formats list all ranges, or with --summary only their sums.
+
+            Each store can be a backup or a replica's directory, and is checked first. A store in use is compared as \
+            of one commit. The exit code is 0 if the stores are equal, and 1 if they differ.
 
             Examples:
               holdfast diff ./store ./backup
@@ -18,39 +22,59 @@ struct Diff: ParsableCommand {
             """
     )
 
-    @Argument(help: "The first store's directory.", completion: .directory)
+    @Argument(help: "The first store's directory, which the output calls a.", completion: .directory)
     var first: String
-    @Argument(help: "The second store's directory.", completion: .directory)
+    @Argument(help: "The second store's directory, which the output calls b.", completion: .directory)
     var second: String
     @Option(help: "Only this region.", completion: .regions, transform: regionArgument)
     var region: RegionID?
+    @Flag(help: "Print only the summary.")
+    var summary = false
+    @Option(help: "The most ranges to list; default: 20 in a table, otherwise all.")
+    var limit: Int?
     @OptionGroup var waiting: WaitOption
     @OptionGroup var format: FormatOption
 
     func validate() throws {
         try checkPath(first)
         try checkPath(second)
+        try checkLimit(limit)
     }
 
     func run() throws {
-        let otherwise = ", or compare a copy made by 'holdfast backup'."
-        let (here, there) = (
-            try ClosedStore(first, otherwise: otherwise), try ClosedStore(second, otherwise: otherwise)
-        )
+        let (here, there) = (try ClosedStore(snapshotOf: first), try ClosedStore(snapshotOf: second))
+        defer { withExtendedLifetime((here, there)) {} }
         try here.checkIsWhole()
         try there.checkIsWhole()
-        let printer = ListPrinter(format.forList)
-        var isKnown = region == nil
-        for difference in try StoreDiff.regions(here.reader, there.reader) where isWanted(difference.region) {
-            isKnown = true
-            for item in difference.items { try printer.row(fields(difference.region, item)) }
+        let regions = try StoreDiff.regions(here.reader, there.reader).filter(isWanted)
+        if let region, regions.isEmpty { throw HoldfastError.unknownRegion(region).at(here.reader.path) }
+        let (format, printer) = (format.forList, ListPrinter(format.forList))
+        let most = summary ? 0 : limit ?? (format == .table ? 20 : .max)
+        // A table's rows wait for the summary, which is complete only at the end.
+        var (sums, waiting, ranges) = (DiffSummary(), [[Field]](), 0)
+        func list(_ row: [Field]) throws { if format == .table { waiting.append(row) } else { try printer.row(row) } }
+        for region in regions {
+            try StoreDiff.compare(region, here.reader, there.reader) { item in
+                sums.add(item, of: region)
+                ranges += 1
+                if ranges <= most { try list(fields(region, item)) }
+            }
         }
-        if let region, !isKnown { throw HoldfastError.unknownRegion(region).at(first) }
         for state in try StoreDiff.state(here.reader, there.reader) where isWanted(state.region) {
-            try printer.row(fields(state.region, differing: state.names))
+            sums.add(state)
+            if !summary, format != .table { try list(fields(state.region, differing: state.names)) }
         }
-        try printer.end(empty: "The stores are equal.")
-        if printer.count > 0 { throw ExitStatus.other.exitCode }
+        if format == .table, !sums.isEmpty {
+            try Output().print(
+                ["a: \(printable(first))", "b: \(printable(second))", ""] + sums.lines + (waiting.isEmpty ? [] : [""])
+            )
+        }
+        for row in summary && format != .table ? sums.rows : waiting { try printer.row(row) }
+        let more = ranges > most ? ["\(ranges - most) more ranges: use --limit, or --format csv for all."] : []
+        if format != .table || sums.isEmpty || !waiting.isEmpty {
+            try printer.end(empty: "The stores are equal.", notes: more)
+        }
+        if !sums.isEmpty { throw ExitStatus.other.exitCode }
     }
 
     private func isWanted(_ name: RegionID?) -> Bool { region == nil || name == region }
@@ -58,14 +82,15 @@ struct Diff: ParsableCommand {
     /// The row for a range of writes, or for other differences.
     private func fields(_ region: RegionID?, _ item: StoreDiff.Item? = nil, differing names: [String] = []) -> [Field] {
         let (range, positions) = (item?.range, item?.positions)
-        let side = item.map { $0.kind == .content ? "both" : $0.side == .first ? first : second }
+        let side = item.map { $0.kind == .content ? "both" : $0.side.name }
         let count = range.map { $0.countLessOne == .max ? "all" : "\($0.countLessOne + 1)" }
         let fields = [
-            Field("region", region), Field("in", item.map { $0.side == .first ? "a" : "b" }, as: "only in", side),
-            Field("what", item?.kind.rawValue ?? "state"), Field("origin", range?.origin),
-            Field("incarnation", range?.incarnation), Field("first", range?.first), Field("last", range?.last),
-            Field(text: "writes", count ?? "-", isNumber: true),
-            Field(text: "positions", positions.map { "\($0.lowerBound)-\($0.upperBound)" } ?? "-"),
+            Field("region", region), Field("in", item?.side.name, as: "only in", side),
+            Field("what", item?.kind.rawValue ?? "state"), Field("origin", range?.origin).optional(rank: 2),
+            Field("incarnation", range?.incarnation).optional(rank: 0), Field("first", range?.first),
+            Field("last", range?.last),
+            Field(text: "writes", count ?? "-", isNumber: true).optional(rank: 1),
+            Field(text: "positions", positions?.text ?? "-"),
             Field(json: "firstPosition", positions?.lowerBound), Field(json: "lastPosition", positions?.upperBound),
             item.map { Field("other", $0.other?.rawValue, as: "in the other") }
                 ?? Field("differs", names, as: "in the other"),

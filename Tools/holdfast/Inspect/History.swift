@@ -8,33 +8,57 @@ struct History: ParsableCommand {
         abstract: "List the events in the store's history, oldest first.",
         discussion: """
             The history has the latest events, as many as the configuration keeps. Before them come the last 256 \
-            changes each of the acting primary, of regions' states and of the configuration. A failover has its caller and its reason. Works while another \
-            process has the store open.
+            changes each of the acting primary, of regions' states and of the configuration. It also has the last 128 \
+            uses of 'drop', 'park' and 'move'. These and failovers have their caller and their reason. Works while \
+            another process has the store open.
 
             Example:
-              holdfast history ./store --format jsonl
+              holdfast history ./store --region eu-west-1 --limit 20
             """
     )
 
     @OptionGroup var argument: StorePath
+    @OptionGroup var regions: RegionFilter
+    @Option(help: "List only this many of the newest events.")
+    var limit: Int?
     @OptionGroup var format: FormatOption
 
+    func validate() throws { try checkLimit(limit) }
+
     func run() throws {
-        let entries = try argument.openReader().look { (view) throws(HoldfastError) in try view.historyEntries()
+        let reader = try argument.openReader()
+        let entries = try reader.look { (view) throws(HoldfastError) in try view.historyEntries() }
+        // A removed region still has its events.
+        if !regions.names.isEmpty {
+            try regions.check(try reader.regions() + entries.compactMap(\.region), argument.store)
         }
+        let selected = entries.filter { regions.names.isEmpty || $0.region.map(regions.contains) == true }
         let printer = ListPrinter(format.forList)
-        for entry in entries {
-            let event = entry.event
-            let cause = entry.cause.map { "; by \($0.caller)" + ($0.reason.isEmpty ? "" : ": \($0.reason)") } ?? ""
-            try printer.row(
-                entry.json,
-                [
-                    Field("number", entry.number), Field("time", event.at), Field("event", event.name),
-                    Field("region", event.region), Field("details", event.details + cause),
-                ]
-            )
-        }
+        for entry in selected.suffix(limit ?? .max) { try printer.row(entry.json, entry.cells) }
         try printer.end(empty: "The history is empty.")
+    }
+}
+
+extension HistoryEntry {
+    fileprivate var cells: [Field] {
+        func cells(_ number: UInt64?, _ time: Timestamp, _ name: String, _ details: String, _ cause: LeadCause?)
+            -> [Field]
+        {
+            let by = cause.map { "; by \($0.caller)" + ($0.reason.isEmpty ? "" : ": \($0.reason)") } ?? ""
+            return [
+                Field("number", number).optional(rank: 0), Field("time", time), Field("event", name),
+                Field("region", region),
+                Field("details", details + by),
+            ]
+        }
+        switch self {
+        case .event(let number, let event, let cause): return cells(number, event.at, event.name, event.details, cause)
+        case .removal(let removal):
+            let intent = removal.intent
+            let target = intent.target.isEmpty ? "" : ", to \(intent.target)"
+            let details = "\(counted(removal.entries, "entry", "entries")) at \(intent.positions.text)\(target)"
+            return cells(nil, removal.at, removal.name, details, intent.cause)
+        }
     }
 }
 

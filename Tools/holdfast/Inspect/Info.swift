@@ -22,14 +22,14 @@ struct Info: ParsableCommand {
     @OptionGroup var argument: StorePath
     @Option(
         help: """
-            table, json, jsonl or prometheus. Default: a table on a terminal, otherwise JSON. With json and jsonl, \
+            Default: a table on a terminal, otherwise JSON. With json and jsonl, \
             errors are JSON on standard error.
             """
     )
     var format: InfoFormat?
 
     enum InfoFormat: String, CaseIterable, ExpressibleByArgument {
-        case table, json, jsonl, prometheus
+        case table, json, jsonl, csv, prometheus
     }
 
     func run() throws {

@@ -9,10 +9,10 @@ struct Lost: ParsableCommand {
         abstract: "List the entries that left a queue without being received.",
         discussion: """
             Each row is a range of positions with its reason: dropped to make room, expired, removed with its region, \
-            damaged, missing, or discarded (a dead letter dropped with 'dlq drop'). 'queues' counts dropped, expired \
-            and discarded entries as dropped, and damaged and missing ones as lost. The bytes of damaged blocks are \
-            kept; --values prints them. The list includes removed regions. Works while another process has the store \
-            open.
+            damaged, missing, deleted with 'drop', parked with 'park', or discarded with 'dlq drop'. 'queues' counts \
+            dropped, expired, deleted and discarded entries as dropped, and damaged and missing ones as lost. Parked \
+            entries became dead letters, and may have been queued again since. The bytes of damaged blocks are kept; \
+            --values prints them. The list includes removed regions. Works while another process has the store open.
 
             Examples:
               holdfast lost ./store --region eu-west-1
@@ -23,9 +23,13 @@ struct Lost: ParsableCommand {
     @OptionGroup var argument: StorePath
     @Option(help: "Only entries for this region.", completion: .regions, transform: regionArgument)
     var region: RegionID?
+    @Option(help: "The most rows to list.")
+    var limit: Int?
     @Option(help: "How the bytes of damaged blocks are printed.")
     var values = ValueForm.lengthAndHash
     @OptionGroup var format: FormatOption
+
+    func validate() throws { try checkLimit(limit) }
 
     func run() throws {
         let reader = try argument.openReader()
@@ -36,7 +40,7 @@ struct Lost: ParsableCommand {
             case .success(let (place, row)): try printer.row(fields(place, row))
             case .failure(let error): damaged = ((damaged?.count ?? 0) + 1, damaged?.first ?? error.description)
             }
-            return true
+            return printer.count < limit ?? .max
         }
         // A removed region can have rows, so a region is unknown only if it has none.
         if let region, printer.count == 0 { try reader.look(at: region) { _, _ in } }
@@ -52,12 +56,16 @@ struct Lost: ParsableCommand {
 
     private func fields(_ place: LostKey, _ row: LostRow) -> [Field] {
         let isKept = !row.block.isEmpty
+        let block = Field("blockKept", isKept, as: "block", isKept ? values.text(row.block) : "-").inTable(
+            if: values != .none
+        )
         let fields = [
-            Field("region", place.region), Field("queue", place.queue), Field("first", place.first),
+            Field("region", place.region), Field("queue", place.queue).optional(rank: 0), Field("first", place.first),
             Field("through", place.last), Field("entries", row.entries),
-            Field("rawBytes", row.rawBytes, as: "raw", bytesText(row.rawBytes)), Field("reason", row.reason.name),
+            Field("rawBytes", row.rawBytes, as: "raw", bytesText(row.rawBytes)).optional(rank: 2),
+            Field("reason", row.reason.name),
             Field("atMs", row.at, as: "recorded"),
-            Field("blockKept", isKept, as: "block", isKept ? values.text(row.block) : "-").inTable(if: values != .none),
+            values.carriesBytes ? block : block.optional(rank: 1),
         ]
         return fields + (isKept ? values.members("block", row.block).map { Field(json: $0.0, $0.1) } : [])
     }

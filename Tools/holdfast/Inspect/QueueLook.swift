@@ -38,16 +38,17 @@ struct QueueLook: Sendable {
 
 extension QueueLook {
     /// Reads the store as of the last commit, even while another process writes to it.
-    init(at path: String) throws(HoldfastError) {
+    init(at path: String, of regions: RegionFilter) throws(HoldfastError) {
         self = try StoreLocation(path).openReader().look { (view) throws(HoldfastError) in
             let state = try StoreState(view)
+            try regions.check(state.queues.map(\.region), path)
             var look = QueueLook(
                 store: state.superblock.store,
                 epoch: state.machine.epoch,
                 actingPrimary: state.machine.actingPrimary,
                 time: state.now,
                 nanoseconds: System.monotonicNanoseconds,
-                queues: state.queues
+                queues: state.queues.filter { regions.contains($0.region) }
             )
             for status in state.machine.regions where status.state != .healthy {
                 look.states[status.region] = status.state
@@ -155,7 +156,7 @@ extension QueueStatistics {
             Field("oldestMs", oldest, as: "oldest", oldest.map(durationText)),
             Field("use", use, use.map(percentText)).inJSON(if: false).inTable(if: isWide || hasLimits),
             wide("headPosition", headPosition, as: "head"), wide("nextPosition", nextPosition, as: "next"),
-            Field("accepted", accepted), wide("acknowledged", acknowledged), wide("drained", drained),
+            Field("accepted", accepted).optional(rank: 0), wide("acknowledged", acknowledged), wide("drained", drained),
             wide("dropped", dropped), wide("dead", dead), wide("retried", retried), wide("lost", lost),
             wide("attempts", UInt64(attempts)), Field(json: "needsResync", needsResync),
             Field(json: "paused", isPaused),

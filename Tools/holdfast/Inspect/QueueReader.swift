@@ -4,18 +4,21 @@ import TextFormats
 /// The blocks of one queue, read in short transactions: none stays open while the entries are printed.
 ///
 /// Between two of them, a process that writes the store can merge neighbouring blocks.
-struct QueueReader {
+final class QueueReader {
     /// The entries of a block, damage, or a gap.
     enum Block {
         case entries([QueueEntry])
         case damaged(position: UInt64, reason: String)
-        /// No block has these positions; ``gaps()`` gives the reasons.
+        /// No block has these positions; ``gaps(at:)`` gives the reasons.
         case gap(ClosedRange<UInt64>)
     }
 
     private let reader: StoreReader
-    private let region: RegionID
+    let region: RegionID
+    /// The region's row when the reader was created.
+    let row: RegionRow
     private let queue: UInt32
+    private var knownGaps: QueueGaps?
     /// The first queued position when the reader was created.
     let head: UInt64
     /// The position after the last queued entry.
@@ -30,6 +33,7 @@ struct QueueReader {
     init(_ reader: StoreReader, _ region: RegionID, _ row: RegionRow, beyond: UInt64?) {
         self.reader = reader
         self.region = region
+        self.row = row
         self.beyond = beyond
         queue = row.number
         head = row.headPosition
@@ -38,8 +42,13 @@ struct QueueReader {
 
     /// The recorded reasons for missing positions; entries that have left the queue since then count as acknowledged at
     /// its head.
-    func gaps() throws(HoldfastError) -> QueueGaps {
-        try reader.look { (view) throws(HoldfastError) in try view.gaps(of: region, queue: queue) }
+    ///
+    /// The reasons are read again only if the last ones do not explain `positions`, since a queue can have many gaps.
+    func gaps(at positions: ClosedRange<UInt64>) throws(HoldfastError) -> QueueGaps {
+        if let knownGaps, knownGaps.areNoted(positions) { return knownGaps }
+        let gaps = try reader.look { (view) throws(HoldfastError) in try view.gaps(of: region, queue: queue) }
+        knownGaps = gaps
+        return gaps
     }
 
     /// The error for a block after the end of the queue; nil where no block is found there.

@@ -6,6 +6,7 @@ import TextFormats
 /// `holdfast queues --watch`: reads and prints a store's queues repeatedly.
 struct QueueWatch {
     let store: String
+    let regions: RegionFilter
     let isJSON: Bool
     let intervalMilliseconds: Int64
     let count: Int?
@@ -39,7 +40,7 @@ struct QueueWatch {
         do throws(HoldfastError) {
             // Open the store each time, so that the numbers are current after a compaction or a restore, too.
             let place = StoreLocation(store)
-            var look = try QueueLook(at: place.store)
+            var look = try QueueLook(at: place.store, of: regions)
             look.errors = place.sendErrors()
             state.hasNews = state.failure != nil
             if state.failure != nil { state.note = nil }

@@ -17,7 +17,7 @@ struct Queues: ParsableCommand {
             to which that service sends.
 
             Each accepted entry also counts as one of: queued (entries), acknowledged, drained, dropped (by a limit, \
-            or a dead letter dropped with 'dlq drop'), dead (a dead letter) or lost (damaged or missing). 'lost' lists \
+            'drop' or 'dlq drop'), dead (a dead letter) or lost (damaged or missing). 'lost' lists \
             the positions of dropped and lost entries.
 
             Examples:
@@ -27,6 +27,7 @@ struct Queues: ParsableCommand {
     )
 
     @OptionGroup var argument: StorePath
+    @OptionGroup var regions: RegionFilter
     @OptionGroup var format: FormatOption
     @Flag(help: "Show every column of the table.")
     var wide = false
@@ -40,19 +41,25 @@ struct Queues: ParsableCommand {
     )
     var interval: LengthOfTime?
     @Option(help: "With --watch: end after this number of readings.")
+    var limit: Int?
+    @Option(help: .hidden)
     var count: Int?
     @Option(help: "Use colours: auto (on a terminal, unless NO_COLOR is set), always or never.")
     var color = ColorChoice.auto
 
     func validate() throws {
-        if let count, count < 1 { throw ValidationError("--count must be at least 1.") }
+        try checkLimit(limit)
+        try checkLimit(count, "--count")
         if let interval, !(100...86_400_000).contains(interval.milliseconds) {
             throw ValidationError("--interval must be 100ms to 24h.")
         }
         guard !watch else {
-            if format.format == .json { throw ValidationError("With --watch the formats are table and jsonl.") }
+            if format.format == .json || format.format == .csv {
+                throw ValidationError("With --watch the formats are table and jsonl.")
+            }
             return
         }
+        if limit != nil { throw ValidationError("--limit needs --watch.") }
         if count != nil { throw ValidationError("--count needs --watch.") }
         if interval != nil { throw ValidationError("--interval needs --watch.") }
     }
@@ -62,17 +69,18 @@ struct Queues: ParsableCommand {
         guard !watch else {
             return try QueueWatch(
                 store: argument.given,
+                regions: regions,
                 isJSON: format.format == .jsonl,
                 intervalMilliseconds: Int64(interval?.milliseconds ?? 1000),
-                count: count,
+                count: limit ?? count,
                 style: Style(color)
             ).run()
         }
-        let look = try QueueLook(at: argument.store)
+        let look = try QueueLook(at: argument.store, of: regions)
         let hasLimits = look.queues.contains { $0.limitUse(at: look.time) != nil }
         let printer = ListPrinter(format.forList, style: Style(color))
         for queue in look.queues {
-            try printer.row(queue.fields(now: look.time, isWide: wide, hasLimits: hasLimits))
+            try printer.row(queue.fields(now: look.time, isWide: wide || format.format == .csv, hasLimits: hasLimits))
         }
         try printer.end(empty: "The deployment has no region.", notes: look.queues.compactMap(\.pauseText))
         if let failure = look.damage(argument.store) { throw failure }

@@ -17,7 +17,9 @@ struct Snapshot: ParsableCommand {
     )
 
     @OptionGroup var argument: StorePath
-    @OptionGroup var format: FormatOption
+    /// Accepted as in the other subcommands; it only chooses the form of errors.
+    @Option(help: .hidden)
+    var format: Format?
 
     func run() throws {
         let state = try argument.openReader().state()

@@ -69,9 +69,7 @@ struct Backup: ParsableCommand, Interruptible {
             )
         }
         let now = Timestamp(milliseconds: System.wallMilliseconds)
-        let report = try showingProgress { (note) throws(HoldfastError) in
-            try StoreBackup.make(of: store, at: to, time: now, progress: note)
-        }
+        let report = try StoreBackup.make(of: store, at: to, time: now)
         try format.forObject.print([
             Field("backup", to), Field("storeUUID", identity.description, as: "of store"),
             Field(json: "backedUpMs", now), Field("entries", report.entries), Field(json: "bytes", report.bytesAfter),
@@ -80,21 +78,6 @@ struct Backup: ParsableCommand, Interruptible {
         ])
     }
 }
-
-/// Runs `body`, and shows its progress on the terminal.
-func showingProgress<Value>(
-    _ body: (_ note: (Int64, Int64) -> Void) throws(HoldfastError) -> Value
-) throws(HoldfastError) -> Value {
-    var progress = Progress("rows")
-    defer { progress.end() }
-    return try body { done, total in
-        progress.note(UInt64(clamping: done), done: done, of: total)
-        rowProgress.withLock { $0 = (done, total) }
-    }
-}
-
-/// The last progress of ``showingProgress(_:)``, for the report after a signal.
-let rowProgress = Lock<(done: Int64, total: Int64)?>(nil)
 
 extension StoreCompact.Report {
     var before: UInt64 { UInt64(max(0, bytesBefore)) }

@@ -36,7 +36,11 @@ struct Check: ParsableCommand {
             report.findings[index].action = Advice.naming(argument.store, report.findings[index].action)
         }
         let format = format.forObject
-        if format == .table { try printTable(report) } else { try format.print(report.json(level)) }
+        switch format {
+        case .table: try printTable(report)
+        case .csv: try format.print(rows: report.findings.map(\.fields))
+        case .json, .jsonl: try format.print(report.json(level))
+        }
         if !report.isClean { throw ExitStatus.damaged.exitCode }
     }
 
@@ -59,11 +63,7 @@ struct Check: ParsableCommand {
     }
 
     private func printTable(_ report: StoreCheck.Report) throws {
-        if !report.findings.isEmpty {
-            let printer = ListPrinter(.table)
-            for finding in Self.firstOfEach(report.findings) { try printer.row(finding.fields) }
-            try printer.end(empty: "")
-        }
+        if !report.findings.isEmpty { try Format.table.print(rows: Self.firstOfEach(report.findings).map(\.fields)) }
         let style = Style()
         let verdict = report.isClean ? style.green("clean") : style.red("damaged")
         let read =

@@ -20,6 +20,10 @@ struct Compact: ParsableCommand, Interruptible {
             every block again. --train-dictionary does too, and trains a zstd dictionary of 4 KiB on the queued \
             entries, which needs some hundred of them. Later appends of few entries use the dictionary.
 
+            The new file has nothing of entries that have left their queue, except dead letters and the damaged blocks \
+            that 'lost' keeps. A dictionary contains fragments of values, so an existing one is trained again on the \
+            queued entries, or removed if they are too few.
+
             Examples:
               holdfast compact ./store --to ./smaller
               holdfast compact ./store --in-place --train-dictionary --yes
@@ -60,11 +64,10 @@ struct Compact: ParsableCommand, Interruptible {
         rewriting.mergesBlocks = true
         rewriting.level = level
         rewriting.trainsDictionary = trainDictionary
-        func write(_ note: (Int64, Int64) -> Void) throws(HoldfastError) -> StoreCompact.Report {
-            guard let to else { return try StoreCompact.inPlace(argument.store, rewriting, progress: note) }
-            return try StoreCompact.copy(from: argument.store, to: to, rewriting, progress: note)
-        }
-        let report = try inPlace ? argument.withClosed { try showingProgress(write) } : showingProgress(write)
+        let report =
+            if let to { try StoreCompact.copy(from: argument.store, to: to, rewriting) } else {
+                try argument.withClosed { try StoreCompact.inPlace(argument.store, rewriting) }
+            }
         func text(_ before: UInt64, _ after: UInt64) -> String { "\(bytesText(before)) -> \(bytesText(after))" }
         var fields = [
             Field("store", to ?? argument.store), Field(json: "bytesBefore", report.before),
@@ -79,7 +82,7 @@ struct Compact: ParsableCommand, Interruptible {
             let identity = "the same as the original: \(to) replaces it, so do not write to \(argument.store) any more"
             fields.append(Field("takesPlaceOf", argument.store, as: "identity", identity))
         }
-        if trainDictionary {
+        if trainDictionary || report.dictionary != nil {
             let trained = report.dictionary.map { "number \($0), \(report.dictionaryBytes) B" }
             let none = "none: the queued entries are too few or too different for one"
             fields += [

@@ -50,21 +50,22 @@ struct Recover: ParsableCommand, Interruptible {
         try checkNewDirectory(to)
         let lock = try ClosedStore.lock(argument.store, otherwise: ": a store that can be opened needs no recovery.")
         defer { withExtendedLifetime(lock) {} }
-        let report = try showingProgress { (note) throws(HoldfastError) in
-            try StoreRecover.run(
-                argument.store,
-                to: to,
-                knowing: StoreRecover.Knowledge(
-                    local: local,
-                    epoch: epoch,
-                    queues: Dictionary(queues.map { ($0.queue, $0.region) }) { _, last in last }
-                ),
-                now: Timestamp(milliseconds: SystemTime().wallMilliseconds),
-                progress: note
-            )
-        }
+        let report = try StoreRecover.run(
+            argument.store,
+            to: to,
+            knowing: StoreRecover.Knowledge(
+                local: local,
+                epoch: epoch,
+                queues: Dictionary(queues.map { ($0.queue, $0.region) }) { _, last in last }
+            ),
+            now: Timestamp(milliseconds: SystemTime().wallMilliseconds)
+        )
         let format = format.forObject
-        if format == .table { try printTable(report) } else { try format.print(report.json(to)) }
+        switch format {
+        case .table: try printTable(report)
+        case .csv: try format.print(rows: report.regions.map(\.fields))
+        case .json, .jsonl: try format.print(report.json(to))
+        }
         if !report.isComplete { throw ExitStatus.damaged.exitCode }
     }
 
@@ -75,8 +76,10 @@ struct Recover: ParsableCommand, Interruptible {
         try printer.end(empty: "")
         let style = Style()
         let verdict = report.isComplete ? style.green("complete") : style.red("incomplete")
-        try output.line("\(verdict): \(to) is a new store, synced and verified, with the identity \(report.store)")
-        func say(if isSo: Bool = true, _ text: String) throws { if isSo { try output.line(text) } }
+        func say(if isSo: Bool = true, _ text: String) throws {
+            for line in isSo ? wrapped(text, to: Output.terminalColumns) : [] { try output.line(line) }
+        }
+        try say("\(verdict): \(to) is a new store, synced and verified, with the identity \(report.store)")
         let damaged = report.damagedPairs > 0 ? "; \(report.damagedPairs) rows in them are damaged" : ""
         try say("\(report.leaves) leaf pages were read\(damaged)")
         for loss in report.journalLosses { try say("In the journal, \(loss).") }

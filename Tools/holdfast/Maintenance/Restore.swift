@@ -56,9 +56,7 @@ struct Restore: ParsableCommand, Interruptible {
         try checkNewDirectory(to)
         guard yes else { return try printPlan(reader) }
         let identity = StoreID.random()
-        let report = try showingProgress { (note) throws(HoldfastError) in
-            try StoreBackup.restore(backup, to: to, as: identity, epochSeen: epoch, progress: note)
-        }
+        let report = try StoreBackup.restore(backup, to: to, as: identity, epochSeen: epoch)
         let state = try StoreReader.open(to).state()
         let marked = state.queues.filter(\.needsResync).map(\.region)
         let lacking =

@@ -14,7 +14,7 @@ extension Region {
                 them. Adding a region again changes nothing.
 
                 Example:
-                  holdfast region add ./store sa-east-1
+                  holdfast region add ./store --region sa-east-1
                 """
         )
 

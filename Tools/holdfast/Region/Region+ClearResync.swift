@@ -8,7 +8,7 @@ extension Region {
             abstract: "Record that a region with lost writes was brought up to date by other means.",
             discussion: """
                 Example:
-                  holdfast region clear-resync ./store eu-west-1
+                  holdfast region clear-resync ./store --region eu-west-1
                 """
         )
 

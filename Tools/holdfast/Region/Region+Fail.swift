@@ -16,8 +16,8 @@ extension Region {
                 closing meanwhile. To skip the wait, switch the region off then, and give that number to a second command.
 
                 Examples:
-                  holdfast region fail ./store us-east-1 --if-epoch 1
-                  holdfast region fail ./store us-east-1 --to ap-northeast-1
+                  holdfast region fail ./store --region us-east-1 --if-epoch 1
+                  holdfast region fail ./store --region us-east-1 --to ap-northeast-1
                 """
         )
 

@@ -16,7 +16,8 @@ extension Region {
                 since the last lead can then be outdated. Processes that the command starts in the background keep running.
 
                 Example:
-                  holdfast region follow ./store --exec 'ln -sf $HOLDFAST_PRIMARY.conf primary.conf && nginx -s reload'
+                  holdfast region follow ./store \\
+                    --exec 'ln -sf $HOLDFAST_PRIMARY.conf primary.conf && nginx -s reload'
                 """
         )
 
@@ -24,25 +25,35 @@ extension Region {
         @Option(help: ArgumentHelp("A shell command to run for each lead.", valueName: "command"))
         var exec: String?
         @Option(help: "End after this number of leads.")
+        var limit: Int?
+        @Option(help: .hidden)
         var count: Int?
         @OptionGroup var format: FormatOption
 
         func validate() throws {
-            if let count, count < 1 { throw ValidationError("--count must be at least 1.") }
+            try checkLimit(limit)
+            try checkLimit(count, "--count")
         }
 
         func run() async throws {
-            var (lead, followed, left) = (try Self.lead(in: path.openReader()), Lead?.none, count ?? .max)
+            var (lead, followed, left) = (try Self.lead(in: path.openReader()), Lead?.none, limit ?? count ?? .max)
             var service = ServiceState(isExpected: StoreLocation(path.given).isReplica || RemoteNode.isURL(path.given))
             while true {
                 if lead != followed, await follow(lead) {
-                    let isJSON = format.format == .json || format.format == .jsonl
-                    let line = isJSON ? lead.members.json.line : "\(lead.region) leads in epoch \(lead.epoch)"
-                    try Output().print([line])
+                    try Output().print(lines(lead, isFirst: followed == nil))
                     (followed, left) = (lead, left - 1)
                     if left == 0 { return }
                 }
                 lead = next(after: lead, waits: lead == followed, &service)
+            }
+        }
+
+        private func lines(_ lead: Lead, isFirst: Bool) -> [String] {
+            let fields = [Field("region", lead.region), Field("epoch", lead.epoch)]
+            return switch format.format ?? .table {
+            case .table: ["\(lead.region) leads in epoch \(lead.epoch)"]
+            case .csv: (isFirst ? [CSV.header(fields)] : []) + [CSV.line(fields)]
+            case .json, .jsonl: [lead.members.json.line]
             }
         }
 

@@ -8,7 +8,7 @@ extension Region {
             abstract: "Record a heartbeat of a region.",
             discussion: """
                 Example:
-                  holdfast region heartbeat ./store us-east-1
+                  holdfast region heartbeat ./store --region us-east-1
                 """
         )
 

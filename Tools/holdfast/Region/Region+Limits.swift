@@ -18,14 +18,13 @@ extension Region {
 
                 Examples:
                   holdfast region limits ./store
-                  holdfast region limits ./store eu-west-1 --bytes 10GiB --age 7d
+                  holdfast region limits ./store --region eu-west-1 --bytes 10GiB --age 7d
                   holdfast region limits ./store --total-bytes 100GiB
                 """
         )
 
         @OptionGroup var argument: StoreArgument
-        @Argument(help: "The region; default: all.", completion: .regions, transform: regionArgument)
-        var region: RegionID?
+        @OptionGroup private var named: RegionOption
         @Option(help: ArgumentHelp("The most entries, or none.", valueName: "n"))
         var entries: Limit<Count>?
         @Option(help: ArgumentHelp("The most bytes, or none.", valueName: "size"))
@@ -51,6 +50,8 @@ extension Region {
         @Flag(help: "Apply the change even if it drops entries.")
         var yes = false
         @OptionGroup var format: FormatOption
+
+        private var region: RegionID? { named.given }
 
         private var setsRegion: Bool {
             entries != nil || bytes != nil || age != nil || overflow != nil || share != nil || none

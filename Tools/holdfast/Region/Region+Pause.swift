@@ -13,9 +13,9 @@ extension Region {
                 reason and the new end.
 
                 Examples:
-                  holdfast region pause ./store eu-west-1 --reason 'db is moved' --for 1h
-                  holdfast region pause ./store eu-west-1 --until '2026-12-20 14:00'
-                  holdfast region pause ./store eu-west-1 --reason 'waits for the new schema'
+                  holdfast region pause ./store --region eu --reason 'db is moved' --for 1h
+                  holdfast region pause ./store --region eu-west-1 --until '2026-12-20 14:00'
+                  holdfast region pause ./store --region eu --reason 'waits for the new schema'
                 """
         )
 

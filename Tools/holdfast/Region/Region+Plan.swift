@@ -28,8 +28,8 @@ extension Region {
                 throw Failure.damaged(path.store, error.message)
             }
             let next = plan.next(path.store)
-            guard format.forObject == .table else { return try format.forObject.print(plan.json(next: next)) }
-            let printer = ListPrinter(.table)
+            guard !format.forObject.isJSON else { return try format.forObject.print(plan.json(next: next)) }
+            let printer = ListPrinter(format.forObject)
             var choice = 0
             for region in plan.regions {
                 if region.obstacle == nil { choice += 1 }
@@ -45,8 +45,8 @@ extension FailoverPlan {
     /// The command that carries out the plan, or the one that lets a silent region lead; nil if no region can lead.
     func next(_ store: String) -> String? {
         let store = shellQuoted(store)
-        if successor != nil { return "holdfast region fail \(store) \(actingPrimary) --if-epoch \(epoch)" }
-        return silentCandidate.map { "holdfast region heartbeat \(store) \($0)" }
+        if successor != nil { return "holdfast region fail \(store) --region \(actingPrimary) --if-epoch \(epoch)" }
+        return silentCandidate.map { "holdfast region heartbeat \(store) --region \($0)" }
     }
 }
 
@@ -56,7 +56,7 @@ extension FailoverPlan.Region {
             Field(text: "choice", choice, isNumber: true), Field("region", status.region),
             Field("state", status.state.rawValue),
             Field("silence", silenceMilliseconds, durationText(silenceMilliseconds)), Field("missing", pending.entries),
-            Field("bytes", pending.bytes, bytesText(pending.bytes)),
+            Field("bytes", pending.bytes, bytesText(pending.bytes)).optional(rank: 0),
             Field(text: "oldest", pending.entries > 0 ? durationText(pending.oldestMilliseconds) : "-", isNumber: true),
             Field("dead", pending.dead), Field("lost", lost),
             Field(flags: (isBehind ? ["behind"] : []) + (pending.needsResync ? ["needsResync"] : [])),

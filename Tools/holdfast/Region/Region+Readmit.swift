@@ -8,7 +8,7 @@ extension Region {
             abstract: "Make a recovered region a healthy secondary again.",
             discussion: """
                 Example:
-                  holdfast region readmit ./store us-east-1 --maximum-pending 10
+                  holdfast region readmit ./store --region us-east-1 --maximum-pending 10
                 """
         )
 

@@ -13,7 +13,7 @@ extension Region {
                 removed: first use 'region switchover', or 'region failover --local'.
 
                 Example:
-                  holdfast region remove ./store sa-east-1
+                  holdfast region remove ./store --region sa-east-1
                 """
         )
 

@@ -23,15 +23,15 @@ extension Region {
                 makes the entry a dead letter, and parkKey does so with the entry and every later write of its key.
 
                 Examples:
-                  holdfast region replay ./store eu-west-1
-                  holdfast region replay ./store eu-west-1 --rate 500 --timeout 10s
-                  holdfast region replay ./store eu-west-1 --attempts-max 5 --exhausted parkKey
+                  holdfast region replay ./store --region eu-west-1
+                  holdfast region replay ./store --region eu-west-1 --rate 500 --timeout 10s
+                  holdfast region replay ./store --region eu --attempts-max 5 \\
+                    --exhausted parkKey
                 """
         )
 
         @OptionGroup var argument: StoreArgument
-        @Argument(help: "The region.", completion: .regions, transform: regionArgument)
-        var region: RegionID
+        @OptionGroup private var named: RequiredRegion
         @Option(
             help: ArgumentHelp(
                 "The most entries in a batch. At 256, the default, batches over HTTP grow while there is a backlog.",
@@ -61,6 +61,8 @@ extension Region {
         @Option(help: ArgumentHelp("The longest wait after any failure.", valueName: "duration"))
         var backoffMax: LengthOfTime?
         @OptionGroup var format: FormatOption
+
+        private var region: RegionID { named.name }
 
         func validate() throws {
             typealias Valid = ReplaySettings.Valid

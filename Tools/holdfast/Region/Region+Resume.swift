@@ -8,7 +8,7 @@ extension Region {
             abstract: "End the pause of the replay to a region.",
             discussion: """
                 Example:
-                  holdfast region resume ./store eu-west-1
+                  holdfast region resume ./store --region eu-west-1
                 """
         )
 

@@ -12,14 +12,15 @@ extension Region {
 
                 Examples:
                   holdfast region status ./store
-                  holdfast region status ./store eu-west-1 --format json
+                  holdfast region status ./store --region eu-west-1 --format json
                 """
         )
 
         @OptionGroup var argument: StoreArgument
-        @Argument(help: "Only this region.", completion: .regions, transform: regionArgument)
-        var region: RegionID?
+        @OptionGroup private var named: RegionOption
         @OptionGroup var format: FormatOption
+
+        private var region: RegionID? { named.given }
 
         func run() throws {
             let state = try argument.openReader().state()

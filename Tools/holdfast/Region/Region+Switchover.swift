@@ -17,7 +17,7 @@ extension Region {
                 move. Without leases, the output has their number, and the commands to retry or drop them.
 
                 Example:
-                  holdfast region switchover ./store eu-west-1
+                  holdfast region switchover ./store --region eu-west-1
                 """
         )
 

@@ -9,7 +9,7 @@ struct Region: ParsableCommand {
         discussion: """
             Example, after the primary has died:
               holdfast region plan ./store
-              holdfast region fail ./store us-east-1 --if-epoch 1
+              holdfast region fail ./store --region us-east-1 --if-epoch 1
             """,
         subcommands: [
             Status.self, Plan.self, Fail.self, Heartbeat.self, Readmit.self, Switchover.self, Pause.self, Resume.self,
@@ -20,9 +20,10 @@ struct Region: ParsableCommand {
 
     struct Target: ParsableArguments {
         @OptionGroup var argument: StoreArgument
-        @Argument(help: "The region.", completion: .regions, transform: regionArgument)
-        var region: RegionID
+        @OptionGroup private var named: RequiredRegion
         @OptionGroup var format: FormatOption
+
+        var region: RegionID { named.name }
 
         /// Runs a command of the controller, and prints its events and the region's new state.
         ///

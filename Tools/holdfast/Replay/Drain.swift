@@ -1,6 +1,7 @@
 import ArgumentParser
 import Holdfast
 import Platform
+import StoreTools
 import TextFormats
 
 struct Drain: AsyncParsableCommand {
@@ -16,14 +17,14 @@ struct Drain: AsyncParsableCommand {
 
             Entries are removed in steps of about 16 MiB. If the command ends early, it reports which entries have \
             left the queue. If the reader closes the pipe, the current step stays queued, so do not pipe into 'head'; \
-            use --max. A terminal or /dev/null cannot keep the entries, so such an output needs --yes. A program that \
+            use --limit. A terminal or /dev/null cannot keep the entries, so such an output needs --yes. A program that \
             has read entries from the pipe has the only copy: a file is the safest output.
 
             SIGINT, SIGTERM and SIGHUP end the command after the current step. If the output is not being read, a \
             second signal, at least 0.2 s later, ends the command at once, and the step stays queued.
 
             Example:
-              holdfast drain ./store --region eu-west-1 --max 100 > out.jsonl
+              holdfast drain ./store --region eu-west-1 --limit 100 > out.jsonl
             """
     )
 
@@ -31,19 +32,23 @@ struct Drain: AsyncParsableCommand {
     @Option(help: "The region whose queue to drain.", completion: .regions, transform: regionArgument)
     var region: RegionID
     @Option(help: "The most entries to remove; default: all.")
+    var limit: UInt64?
+    @Option(help: .hidden)
     var max: UInt64?
-    @Option(help: "How values are printed: hex, base64 or utf8.")
-    var values = ValueForm.base64
+    @Option(help: "How values are printed.")
+    var values = ByteForm.base64
     @Flag(help: "Remove the entries even if the output is a terminal or another device, which does not keep them.")
     var yes = false
-    @OptionGroup var format: FormatOption
+    @Option(help: "With json and jsonl, errors are JSON on standard error. Default: jsonl.")
+    var format: StreamFormat?
 
     private static let stepEntriesMax: UInt64 = 65_536
     private static let stepBytes = 16 << 20
 
     func validate() throws {
-        try values.checkCarriesBytes("drain")
-        guard max != 0 else { throw ValidationError("--max must be at least 1.") }
+        try values.check("drain")
+        try checkLimit(limit)
+        try checkLimit(max, "--max")
     }
 
     func run() async throws {
@@ -56,12 +61,12 @@ struct Drain: AsyncParsableCommand {
             )
         }
         let output = Output()
-        let printer = ListPrinter(format.format ?? .jsonl, to: output)
+        let printer = ListPrinter(format?.format ?? .jsonl, to: output)
         let signals = await DrainSignals(region)
         try await argument.withStore { store in
             let queue = try await store.statistics(of: region)
             signals.begin(queued: queue.entries)
-            var (left, lost) = (max ?? .max, queue.lost)
+            var (left, lost) = (limit ?? max ?? .max, queue.lost)
             while left > 0, !signals.hasCome {
                 let most = Int(min(left, Self.stepEntriesMax))
                 var step = try await store.head(
@@ -74,6 +79,7 @@ struct Drain: AsyncParsableCommand {
                 guard !step.entries.isEmpty else { break }
                 try await take(&step, store, printer, output, signals)
                 left -= UInt64(step.entries.count)
+                StoreProgress.note(.remove, signals.account.entries, of: min(queue.entries, limit ?? max ?? .max))
             }
             try printer.end(empty: "The queue is empty.")
         }
@@ -115,7 +121,7 @@ struct Drain: AsyncParsableCommand {
         var failure: (any Error)?
         do {
             for entry in entries {
-                try printer.row(entry.json(region, values), entry.cells(region, values))
+                try printer.row(entry.json(region, values.form), entry.cells(region, values.form))
                 ends.append(output.printed)
             }
             try printer.flush()
@@ -127,7 +133,7 @@ struct Drain: AsyncParsableCommand {
             guard failure != nil else { return (entries.count, nil) }
             // On a full disk, all lines before the truncated one are complete. An incomplete table or JSON array cannot
             // be used.
-            let isLines = (format.format ?? .jsonl) == .jsonl
+            let isLines = (format ?? .jsonl) == .jsonl
             return (isOnDisk && isLines ? ends.prefix { $0 <= output.taken }.count : 0, failure)
         } catch {
             return (0, failure ?? error)

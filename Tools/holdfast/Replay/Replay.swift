@@ -12,15 +12,15 @@ struct Replay: AsyncParsableCommand {
         discussion: """
             With --post, each batch is sent by HTTP POST as JSON lines, in the format of 'drain'. The status decides:
 
-              2xx            delivered: the entries leave the queue
-              no response    the region cannot be reached: the batch is sent again until it succeeds
+              2xx          delivered: the entries leave the queue
+              no response  the region cannot be reached: the batch is sent again
               408, 421, 425, 429, 499, 502-504, 507, 509, 520-530, 598, 599
-                             the same, but after the time in Retry-After (at most 5 minutes)
+                           the same, after the time in Retry-After (at most 5 minutes)
               401-407, 410, 411, 414, 415, 417, 426, 431, 494-497, 501, 505, 511
-                             the credentials, a proxy, the path or the headers are wrong: the same
-              3xx            the region has moved: the replay ends with exit code 1 and names the new address, to \
-            which nothing is sent
-              any other      refused: counts as an attempt (see region replay --attempts-max)
+                           the same: credentials, a proxy, the path or headers are wrong
+              3xx          the region has moved: the replay ends with exit code 1 and
+                           names the new address, to which nothing is sent
+              any other    refused: an attempt (see region replay --attempts-max)
 
             Headers, for example with a token or another Content-Type, come from a file (--headers) or from the \
             variable HOLDFAST_HEADERS, in the same format. While the region is away, it gets empty batches; when it \
@@ -30,9 +30,10 @@ struct Replay: AsyncParsableCommand {
             With --exec, a command is started for each batch, with the same lines on its standard input. Its exit code \
             decides:
 
-              0                          delivered: the entries leave the queue
-              75, 126, 127, 255, signal  the region cannot be reached (ssh uses 255 for that)
-              any other                  refused; the last line on standard error is the reason
+              0            delivered: the entries leave the queue
+              75, 126, 127, 255, or a signal
+                           the region cannot be reached (ssh uses 255 for that)
+              any other    refused; the last line on standard error is the reason
 
             A shell's exit code above 128 for a signal counts as a signal. --unreachable-exit adds more codes. The \
             command must read its input to the end: reading only a part and ending with 0 counts as a failure. \
@@ -91,11 +92,11 @@ struct Replay: AsyncParsableCommand {
     var verbose = false
     @Option(
         help: """
-            table, json or jsonl. With json and jsonl, the summary, the reports and the errors are JSON on standard \
+            With json and jsonl, the summary, the reports and the errors are JSON on standard \
             error, one object per line.
             """
     )
-    var format: Format?
+    var format: StreamFormat?
 
     private var asJSON: Bool { format == .json || format == .jsonl }
 
@@ -173,7 +174,7 @@ struct Replay: AsyncParsableCommand {
         case .paused(let reason):
             let why = reason.isEmpty ? "" : ": \(printable(reason))"
             let text = "The replay to region '\(region)' is paused\(why)."
-            return Failure(.other, code: "paused", text, next: "holdfast region resume \(store) \(region)")
+            return Failure(.other, code: "paused", text, next: "holdfast region resume \(store) --region \(region)")
         case .misdirected(let reason):
             let text = "Sending has stopped for region '\(region)': \(printable(reason))"
             return Failure(.other, code: "redirected", text)

@@ -193,7 +193,7 @@ final class ReplayReceiver: Sendable {
     private func run(_ command: String, _ batch: ReplayBatch) async throws {
         var input: [UInt8] = []
         for entry in batch.entries {
-            entry.json(region, transport.values).write(into: &input)
+            entry.json(region, transport.values.form).write(into: &input)
             input.append(UInt8(ascii: "\n"))
         }
         let own = [
@@ -307,7 +307,7 @@ final class ReplayReceiver: Sendable {
         let why = pause.reason.isEmpty ? "" : ": \(printable(pause.reason))"
         let then =
             pause.until.map { "It resumes at \($0.text)." }
-            ?? "To resume: holdfast region resume \(shellQuoted(turns.path)) \(region)"
+            ?? "To resume: holdfast region resume \(shellQuoted(turns.path)) --region \(region)"
         let fields = [
             Field(json: "paused", true), Field(json: "pauseReason", pause.reason).inJSON(if: !pause.reason.isEmpty),
             Field(json: "pausedUntilMs", pause.until).unlessNull,

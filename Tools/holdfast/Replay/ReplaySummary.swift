@@ -41,7 +41,7 @@ struct ReplaySummary: Sendable {
         try StoreReader.open(store).ledger(of: region) { item in
             // `holdfast lost` reports rows that cannot be read.
             if case .success((let place, let row)) = item.row, place.queue == after.queue,
-                place.first >= before.headPosition
+                place.first >= before.headPosition, !row.isRemoval
             {
                 found.append(Gone(positions: place.first...place.last, reason: row.reason))
             }

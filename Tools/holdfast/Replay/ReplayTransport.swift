@@ -46,11 +46,11 @@ struct ReplayTransport: ParsableArguments {
         transform: exitCodes
     )
     var unreachableExit: Set<Int32>?
-    @Option(help: "How values are sent: hex, base64 or utf8.")
-    var values = ValueForm.base64
+    @Option(help: "How values are sent.")
+    var values = ByteForm.base64
 
     func validate() throws {
-        try values.checkCarriesBytes("replay")
+        try values.check("replay")
         guard (post == nil) != (exec == nil) else {
             throw ValidationError("Give either --post or --exec, to say how a batch reaches the region.")
         }
@@ -68,7 +68,7 @@ struct ReplayTransport: ParsableArguments {
     func sink(_ epoch: @escaping @Sendable () -> UInt64?) throws -> HTTPSink? {
         guard let post else { return nil }
         var sink = HTTPSink(try postAddress(post))
-        (sink.epoch, sink.values, sink.headersPath) = (epoch, values, headers)
+        (sink.epoch, sink.values, sink.headersPath) = (epoch, values.form, headers)
         sink.tls = HTTPClientTLS(authorityPath: authority, certificatePath: certificate, privateKeyPath: key)
         let variable = TextFile(System.variable(Self.headersVariable) ?? "")
         sink.headers = try HTTPHeader.parse(variable, from: "the variable \(Self.headersVariable)")

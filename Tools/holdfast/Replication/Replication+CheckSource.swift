@@ -14,16 +14,17 @@ extension Replication {
                 deployment, before you run this. The exit code is 0 if the database is fit, and 1 if it is not.
 
                 Example:
-                  holdfast replication check-source ./store us-east-1 && pg_dump ...
+                  holdfast replication check-source ./store --region us-east-1 && pg_dump ...
                 """
         )
 
         @OptionGroup var argument: StorePath
-        @Argument(help: "The region to copy from.", completion: .regions, transform: regionArgument)
-        var region: RegionID
+        @OptionGroup private var named: RequiredRegion
         @Option(help: ArgumentHelp("How long the region may take to catch up (default 10s).", valueName: "duration"))
         var within: LengthOfTime?
         @OptionGroup var format: FormatOption
+
+        private var region: RegionID { named.name }
 
         func run() throws {
             let (store, start) = (argument.store, System.elapsedMilliseconds)

@@ -12,7 +12,7 @@ extension Replication {
                 printed.
 
                 Example:
-                  holdfast replication skip ./store eu-west-1 --yes
+                  holdfast replication skip ./store --region eu-west-1 --yes
                 """
         )
 
@@ -37,7 +37,7 @@ extension Replication {
                         as: "highest other index"
                     ),
                 ],
-                next: "holdfast replication skip \(shellQuoted(target.argument.path.given)) \(region) --yes"
+                next: "holdfast replication skip \(shellQuoted(target.argument.path.given)) --region \(region) --yes"
             )
         }
     }

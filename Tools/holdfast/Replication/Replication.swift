@@ -8,7 +8,7 @@ struct Replication: ParsableCommand {
         discussion: """
             To add or rebuild a region, stop it, check a source, copy that region's database, and start it again:
               holdfast replication status ./store
-              holdfast replication check-source ./store us-east-1
+              holdfast replication check-source ./store --region us-east-1
             """,
         subcommands: [Status.self, CheckSource.self, Skip.self, Reset.self]
     )
@@ -39,7 +39,7 @@ extension StoreState {
             return (
                 finding,
                 "Start the region with its own database. If that is gone for good, run: holdfast replication skip "
-                    + "\(path) \(queue.region)"
+                    + "\(path) --region \(queue.region)"
             )
         }
         guard queue.needsResync else { return nil }
@@ -54,7 +54,7 @@ extension StoreState {
         return (
             finding,
             "Stop the region, replace its database with a copy of that of \(source.queue.region), and start it. Before "
-                + "you copy, run: holdfast replication check-source \(path) \(source.queue.region)"
+                + "you copy, run: holdfast replication check-source \(path) --region \(source.queue.region)"
         )
     }
 }

@@ -51,9 +51,7 @@ final class Interruption: Sendable {
     /// Lets the first signal end the process at once, after printing the progress and `report`.
     static func report(_ report: String) async {
         _ = await Interruption { number in
-            let rows = rowProgress.withLock { $0 }.map {
-                "it had done \($0.done * 100 / max(1, $0.total)) % of the copy. "
-            }
+            let rows = PassProgress.copiedPercent.map { "it had done \($0) % of the copy. " }
             end(with: Interrupted(by: number, (rows ?? "the command did not finish. ") + report))
         }
     }

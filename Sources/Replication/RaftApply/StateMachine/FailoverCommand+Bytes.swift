@@ -16,7 +16,7 @@ extension FailoverCommand {
         case heartbeat, observe, demoteAndPromote, switchover, readmit, pause, resume, clearResync, append, acknowledge
         case drain, setLimits, setTotalLimits, setReplaySettings, park, retryDead, dropDead, raiseVersion, setAttempts
         case replacePrimary, take, dropExcess, configureWithLease, setLease, closing, wal, appendFromOutbox
-        case withContext
+        case withContext, remove
     }
 
     /// Whether commands of this kind queue writes.
@@ -32,6 +32,7 @@ extension FailoverCommand {
             case .closing: .closing
             case .wal: .wal
             case .withContext: .withContext
+            case .remove: .remove
             case .appendFromOutbox: .appendFromOutbox
             case .heartbeat: .heartbeat
             case .observe: .observe
@@ -74,6 +75,10 @@ extension FailoverCommand {
         case .setLease(let lease): bytes.append(optional: lease) { $0.append(bigEndian: $1) }
         case .closing(let step): bytes = step.encoded()
         case .wal(let command): bytes = command.encoded()
+        case .remove(let step):
+            bytes = step.intent.encoded()
+            bytes.append(varint: UInt64(step.positions.count))
+            for range in step.positions { bytes.append(range: range) }
         case .withContext(let command, let context):
             bytes.append(epoch: context.ifEpoch)
             bytes.append(optional: context.ifRegions) { $0.append(regions: $1) }
@@ -200,6 +205,7 @@ extension FailoverCommand {
         case .appendFromOutbox: return .appendFromOutbox(try reader.regions(), try reader.frames())
         case .wal: return .wal(try WALCommand(&reader))
         case .withContext: return try withContext(&reader)
+        case .remove: return try remove(&reader)
         case .acknowledge: return try acknowledge(&reader)
         case .drain:
             return .drain(try reader.region("region"), max: try reader.number(UInt32.self, "most entries"))
@@ -253,6 +259,14 @@ extension FailoverCommand {
             throw FormatError("this kind of command cannot have a context")
         }
         return .withContext(try decode(kind, &reader), context)
+    }
+
+    private static func remove(_ reader: inout ByteReader) throws(FormatError) -> Self {
+        var step = RemovalStep(try Removal.Intent(&reader), [])
+        for _ in 0..<(try reader.length("ranges", limit: reader.remaining / 16)) {
+            step.positions.append(try reader.range())
+        }
+        return .remove(step)
     }
 
     private static func observe(_ reader: inout ByteReader) throws(FormatError) -> Self {

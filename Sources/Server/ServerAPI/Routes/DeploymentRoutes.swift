@@ -47,9 +47,14 @@ extension Route {
         .get(
             "/history",
             .read,
-            "Lists the recorded events, oldest first, with the caller and the reason of each failover.",
+            "Lists the recorded events, oldest first, with the caller and the reason of each failover and removal.",
             [.consistency],
-            returns: .lines(.event + ["by?": .text, "reason?": .text])
+            returns: .lines(
+                .event + [
+                    "by?": .text, "reason?": .text, "entries?": .count, "first?": .count, "last?": .count,
+                    "target?": .text,
+                ]
+            )
         ) { api, request in
             let store = try await api.backend.store(try request.query.consistency())
             return .lines(

@@ -113,6 +113,30 @@ extension Route {
             try await api.perform(.setReplaySettings(region, settings), request)
             return .json(settings.members(region).json)
         },
+        .post(
+            "/remove",
+            .operate,
+            "Deletes queued entries, or turns them into dead letters; the others keep their positions.",
+            [
+                .region, Parameter("position", .count, "An entry's position; at most 256 of them.").repeatable.required,
+                Parameter("park", .flag, "Keep the entries as dead letters."),
+                Parameter("reason", .text, "The reason, which the history records."), .epoch,
+            ],
+            returns: .json(["region": .region, "removed": .count])
+        ) { api, request in
+            let (query, region) = (request.query, try request.query.region())
+            let positions = Set(try query.numbers("position")).sorted()
+            guard let first = positions.first, let last = positions.last else { throw BadRequest("Give 'position'.") }
+            let intent = Removal.Intent(
+                try query.flag("park") ? .park : .drop,
+                region,
+                queue: try await api.backend.store().statistics(of: region).queue,
+                positions: first...last,
+                cause: LeadCause(by: request.caller, reason: query["reason"] ?? "")
+            )
+            let outcome = try await api.perform(.remove(RemovalStep(intent, positions.map { $0...$0 })), request)
+            return .json(.object([("region", region.json), ("removed", try outcome.settled.count.json)]))
+        },
         .get(
             "/limits",
             .read,

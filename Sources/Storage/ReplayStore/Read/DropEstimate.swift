@@ -113,7 +113,7 @@ extension StoreView {
         for (region, row) in rows where row.limits.overflow == .dropOldest && row.entries > 0 {
             var excess = StoreTransaction.Excess(of: region, in: rows, total: total, bytes: \.storedBytes)
             excess.before = StoreTransaction.cutoff(row, clock, now: now)
-            let estimate = try estimate(excess, row, decode)
+            let estimate = try estimate(excess, region, row, decode)
             if estimate != .nothing { estimates[region] = estimate }
         }
         return estimates
@@ -122,12 +122,21 @@ extension StoreView {
     /// The entries that must leave the head of a queue until it is within `excess`.
     private func estimate(
         _ excess: StoreTransaction.Excess,
+        _ region: RegionID,
         _ row: RegionRow,
         _ decode: (VerifiedBlock) throws(FormatError) -> [QueueEntry]
     ) throws(HoldfastError) -> DropEstimate {
         // Each limit needs the head at some position, and the furthest position satisfies all of them.
         var head = row.headPosition
-        if let most = excess.entriesAtMost, row.entries > most { head += row.entries - most }
+        let runs =
+            row.hasGaps
+            ? try gaps(of: region, queue: row.number).unnoted(in: head...(row.nextPosition - 1))
+            : [head...(row.nextPosition - 1)]
+        var over = row.entries - min(row.entries, excess.entriesAtMost ?? .max)
+        for run in runs where over > 0 {
+            let count = min(over, UInt64(run.count))
+            (head, over) = (run.lowerBound + count, over - count)
+        }
         var storedBytes = row.storedBytes
         var cutoff = excess.before
         try forEachBlock(of: row.number) { (stored) throws(HoldfastError) in
@@ -144,6 +153,7 @@ extension StoreView {
             return true
         }
         guard head > row.headPosition else { return .nothing }
-        return DropEstimate(entries: head - row.headPosition, positions: row.headPosition...(head - 1))
+        let count = runs.reduce(0) { $0 + UInt64(Range($1).clamped(to: 0..<head).count) }
+        return DropEstimate(entries: count, positions: row.headPosition...(head - 1))
     }
 }

@@ -99,8 +99,8 @@ private struct Step: Sendable {
 
 /// The newest queued writes of the keys that some dead letters have.
 private struct NewerWrites {
-    /// For each key, the number of the newest queued write of each origin.
-    private var newest: [[UInt8]: [RegionID: (incarnation: UInt64, sequence: UInt64)]] = [:]
+    /// For each key and origin, the number of the newest queued write, and the last position of any.
+    private var newest: [[UInt8]: [RegionID: (number: SeenRanges.Number, position: UInt64)]] = [:]
 
     var hasKeys: Bool { !newest.isEmpty }
 
@@ -108,18 +108,17 @@ private struct NewerWrites {
 
     mutating func note(_ write: KeyedWrite) {
         guard let known = newest[write.key] else { return }
-        let number = (incarnation: write.identity.incarnation, sequence: write.identity.sequence)
-        if let other = known[write.identity.origin], other > number { return }
-        newest[write.key]?[write.identity.origin] = number
+        let (origin, number) = (write.identity.origin, SeenRanges.Number(write.identity))
+        newest[write.key]?[origin] = (max(number, known[origin]?.number ?? number), write.position)
     }
 
     /// Whether a queued write is newer than this dead letter.
     ///
-    /// The numbers of different origins cannot be compared, but an entry was queued after each dead letter.
+    /// The numbers of different origins cannot be compared, so the order in the queue decides.
     func replaces(_ letter: KeyedWrite) -> Bool {
         let identity = letter.identity
-        return newest[letter.key]?.contains { origin, number in
-            origin != identity.origin || number > (identity.incarnation, identity.sequence)
+        return newest[letter.key]?.contains { origin, write in
+            origin == identity.origin ? write.number > SeenRanges.Number(identity) : write.position > letter.position
         } ?? false
     }
 }

@@ -102,6 +102,7 @@ extension StoreView {
             bytesMax: bytesMax,
             blocksStay: keepsValues
         )
+        if row.hasGaps { reader.removed = removals(of: region, row, from: position, entries: entriesMax) }
         let inTail = firstInTail(row.number)
         var isLoaded = true
         let firstBlock = position > row.headPosition ? try block(containing: position, of: row.number) : 0
@@ -110,6 +111,23 @@ extension StoreView {
             return isLoaded && reader.take(block)
         }
         return reader.finish(isLoaded: isLoaded)
+    }
+
+    /// The gaps that operators have cut between the `entries` from `position` on, by their first position.
+    ///
+    /// If a row is damaged, the read ends at its gap, and the writer reports the damage.
+    private func removals(of region: RegionID, _ row: RegionRow, from position: UInt64, entries: Int) -> [UInt64:
+        UInt64]
+    {
+        var (gaps, next, left) = ([UInt64: UInt64](), max(position, row.headPosition), UInt64(entries))
+        try? forEachRemoval(of: region, queue: row.number, from: next) { gap in
+            guard gap.lowerBound >= next, gap.lowerBound - next <= left else { return false }
+            left -= gap.lowerBound - next
+            next = gap.upperBound + 1
+            gaps[gap.lowerBound] = next
+            return true
+        }
+        return gaps
     }
 
     /// The first position of the block that holds `position`; `position` itself if no block can hold it.
@@ -156,6 +174,8 @@ private struct HeadReader {
     private var waiting: [Waiting] = []
     /// How long the waiting blocks take to decode, in raw bytes of compressed blocks.
     private var waitingWork = 0
+    /// For the first position of each gap that the read may cross, the position after it.
+    var removed: [UInt64: UInt64] = [:]
 
     init(
         _ row: RegionRow,
@@ -213,8 +233,13 @@ private struct HeadReader {
         guard isLoaded else { return head }
         _ = addWaiting()
         // The end of the queue must be where the region's row says.
+        skipRemoved()
         if !isFull, next != end { head.isDamaged = true }
         return head
+    }
+
+    private mutating func skipRemoved() {
+        while !removed.isEmpty, let after = removed.removeValue(forKey: next) { next = after }
     }
 
     /// Decodes the waiting blocks, and adds their entries; false if the read needs no more.
@@ -237,6 +262,7 @@ private struct HeadReader {
 
     /// Adds the entries of a block, which is nil if it is damaged; false if the read needs no more.
     private mutating func add(_ block: Decoded?) -> Bool {
+        skipRemoved()
         guard let block, block.header.firstPosition <= next, block.header.lastPosition < end else {
             head.isDamaged = true
             return false

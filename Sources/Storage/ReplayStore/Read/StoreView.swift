@@ -240,8 +240,11 @@ package struct StoreView: RowReader, ~Copyable {
     /// row.
     package func keptChanges() -> KeptChanges {
         var kept = KeptChanges()
-        for key in [KeptChanges.key, LeadCauses.key] {
-            if let fields = try? row(key, in: .superblock) { _ = try? kept.merge(row: key, fields.span) }
+        try? scan(.superblock) { (key, value) throws(HoldfastError) in
+            if let fields = try? Row.open(value, key: key, in: .superblock) {
+                _ = try? kept.merge(row: key, fields.span)
+            }
+            return true
         }
         return kept
     }

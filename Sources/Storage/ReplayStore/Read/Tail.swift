@@ -34,7 +34,15 @@ struct Tail: Sendable {
             return index < front.count && front[index] == key
         }
 
-        fileprivate mutating func set(_ pair: SortedRows.Pair) {
+        /// Puts a pair; a part of a split block stays among the appended pairs, because a scan returns those last.
+        fileprivate mutating func put(_ pair: SortedRows.Pair) {
+            guard let first = added.first, pair.isNew ? first.key.precedes(pair.key) : added[pair.key] != nil else {
+                return set(pair)
+            }
+            added.set(pair)
+        }
+
+        private mutating func set(_ pair: SortedRows.Pair) {
             hasReplaced = hasReplaced || !pair.isNew
             rows.set(pair)
         }
@@ -90,7 +98,7 @@ struct Tail: Sendable {
     ///
     /// `isNew`: Whether the data file has no pair with this key.
     mutating func put(_ value: [UInt8], key: [UInt8], in table: Table, isNew: Bool = false) {
-        tables[add(table)].changes.set(SortedRows.Pair(key: key, value: value, isNew: isNew))
+        tables[add(table)].changes.put(SortedRows.Pair(key: key, value: value, isNew: isNew))
     }
 
     /// Replaces the value of a pair that was put before; false if there is none.
@@ -284,7 +292,7 @@ extension SortedRows: Sequence {
 
 extension RandomAccessCollection where Index == Int {
     /// The index of the first element for which `isBehind` is true; it must be true for all later elements too.
-    func partitionPoint(_ isBehind: (Element) -> Bool) -> Int {
+    package func partitionPoint(_ isBehind: (Element) -> Bool) -> Int {
         var (low, high) = (startIndex, endIndex)
         while low < high {
             let middle = (low + high) / 2

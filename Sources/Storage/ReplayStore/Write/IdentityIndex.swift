@@ -1,12 +1,12 @@
 internal import RegionFailover
-internal import ReplayFormat
+package import ReplayFormat
 
 /// An index of the positions where an identity can be.
 ///
 /// For ranges of positions it has the lowest and the highest sequence, so that a search can skip ranges without the
 /// identity. A position is never used for a second write, so an entry of the index stays true. The index can still name
 /// positions whose writes have left.
-struct IdentityIndex {
+package struct IdentityIndex {
     /// One incarnation of an origin, within which sequences have an order.
     fileprivate struct Log: Hashable {
         var origin: RegionID
@@ -30,8 +30,10 @@ struct IdentityIndex {
     /// The first position that is not in the index yet.
     var next: UInt64 = 0
 
+    package init() {}
+
     /// Adds the writes at `positions`, which follow those in the index.
-    mutating func add(_ identities: some Sequence<WriteIdentity>, at positions: ClosedRange<UInt64>) {
+    package mutating func add(_ identities: some Sequence<WriteIdentity>, at positions: ClosedRange<UInt64>) {
         var groups: [(log: Log, sequences: [UInt64])] = []
         var current = 0
         for identity in identities {
@@ -47,7 +49,7 @@ struct IdentityIndex {
     }
 
     /// The ranges of positions where `identities` can be, in order.
-    func places(of identities: [WriteIdentity]) -> [ClosedRange<UInt64>] {
+    package func places(of identities: [WriteIdentity]) -> [ClosedRange<UInt64>] {
         var wanted: [Log: [UInt64]] = [:]
         for identity in identities {
             wanted[Log(origin: identity.origin, incarnation: identity.incarnation), default: []].append(

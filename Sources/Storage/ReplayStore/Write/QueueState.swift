@@ -43,6 +43,8 @@ package final class QueueState {
     var isTouched = false
     /// Whether the queue's row or its settings changed.
     var isChanged = false
+    /// Whether the queue's ``DepartureLog`` has changed.
+    var hasNewDepartures = false
     /// The changes to the queue, for the metrics.
     var tally = StoreMetrics.Tally()
 
@@ -70,7 +72,7 @@ package final class QueueState {
     }
 
     func beginTransaction() {
-        (isTouched, isChanged) = (false, false)
+        (isTouched, isChanged, hasNewDepartures) = (false, false, false)
         tally = StoreMetrics.Tally()
     }
 }
@@ -80,9 +82,10 @@ struct HeadEntries {
     let firstPosition: UInt64
     let rawBytes: [Int]
     let enqueuedAt: [Timestamp]
+    let columns: FrameEntries
 
     init(firstPosition: UInt64, _ entries: FrameEntries) {
-        self.firstPosition = firstPosition
+        (self.firstPosition, columns) = (firstPosition, entries)
         rawBytes = (0..<entries.count).map(entries.rawBytes)
         enqueuedAt = (0..<entries.count).map(entries.enqueuedAt)
     }

@@ -1,3 +1,5 @@
+package import ReplayFormat
+
 /// The identities of one origin that a queue has accepted: ranges, and a floor up to which others are forgotten.
 ///
 /// This is a copy of rows of the table `seen`. ``changes`` has the rows that differ from the table, until
@@ -11,6 +13,10 @@ package struct SeenRanges: Sendable {
         package init(incarnation: UInt64, sequence: UInt64) {
             self.incarnation = incarnation
             self.sequence = sequence
+        }
+
+        package init(_ identity: WriteIdentity) {
+            self.init(incarnation: identity.incarnation, sequence: identity.sequence)
         }
 
         package static func < (lhs: Self, rhs: Self) -> Bool {

@@ -72,7 +72,7 @@ extension StoreTransaction {
                     reason: entries.reason,
                     entry: FrameContent.Entry(write: entry.write, enqueuedAt: entry.enqueuedAt)
                 )
-                try put(row.encoded(), key: Key.number(entry.position), in: .dead(queue.row.number))
+                try putDeadLetter(row, at: entry.position, of: queue)
             }
             _ = try moveHead(of: queue, .to(last.position + 1), as: .dead, now: now)
             FaultPoint.reach(.park)
@@ -82,6 +82,12 @@ extension StoreTransaction {
         _ = try noteEmpty(queue, now: now)
         queue.tally.parked += parked
         return parked
+    }
+
+    mutating func putDeadLetter(_ row: DeadRow, at position: UInt64, of queue: QueueState) throws(HoldfastError) {
+        // The index only learns letters after its last one, and an operator may have parked that one ahead of the cursor.
+        if position < queue.waiting.letters.next { queue.waiting.letters = IdentityIndex() }
+        try put(row.encoded(), key: Key.number(position), in: .dead(queue.row.number))
     }
 
     /// The result of one transaction on dead letters.
@@ -115,6 +121,9 @@ extension StoreTransaction {
             ranges.add(letter.position, letter.row.entry.write.rawBytes)
         }
         try put(ranges, reason: .discarded, of: queue, now: now)
+        logDepartures(from: queue) { log in
+            for letter in chosen.rows { log.add(letter.row.entry.write.identity, .discarded) }
+        }
         let dropped = UInt64(chosen.rows.count)
         queue.row.counters.dead -= min(queue.row.counters.dead, dropped)
         queue.row.counters.dropped &+= dropped
@@ -133,8 +142,12 @@ extension StoreTransaction {
     ) throws(HoldfastError) {
         for (range, rawBytes) in lost.ranges {
             let (first, last) = (range.lowerBound, range.upperBound)
-            let row = LostRow(reason: reason, at: now, entries: last - first + 1, rawBytes: rawBytes, anchor: .zero)
+            var row = LostRow(reason: reason, at: now, entries: last - first + 1, rawBytes: rawBytes, anchor: .zero)
             let key = Key.lost(queue.region, queue: queue.row.number, first: first, last: last)
+            // This row replaces that of the parked entries, so it must go on to explain their gap.
+            if reason == .discarded, let parked = try self.row(key, in: .lost) {
+                row.anchor = (try? LostRow(decoding: parked.span))?.anchor ?? .zero
+            }
             try put(row.encoded(), key: key, in: .lost)
         }
     }
@@ -183,6 +196,9 @@ extension StoreTransaction {
         let accepted = queue.row.counters.accepted
         for frame in retry.frames { try store(frame, skipping: nil, in: queue) }
         for position in retry.positions { try delete(Key.number(position), in: table) }
+        logDepartures(from: queue) { log in
+            for position in retry.positions { log.add(positions: position...position, .retried) }
+        }
         queue.row.counters.accepted = accepted
         queue.row.counters.retried &+= count
         queue.row.counters.dead -= min(queue.row.counters.dead, count)

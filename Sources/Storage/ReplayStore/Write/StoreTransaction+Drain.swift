@@ -33,7 +33,7 @@ extension StoreTransaction {
                     part.append(entry)
                 }
                 guard let last = part.last else { break }
-                events += try moveHead(of: queue, .to(last.position + 1), as: .drained, now: now)
+                events += try moveHead(of: queue, .to(last.position + 1), as: .undelivered(.drained), now: now)
                 entries += part
             } catch {
                 // Return the entries before a block that cannot be removed.
@@ -57,7 +57,7 @@ extension StoreTransaction {
         try checkQueued(position, queue, "Nothing was removed.")
         var events: [FailoverEvent] = []
         if position >= before.headPosition {
-            events = try moveHead(of: queue, .to(position + 1), as: .drained, now: now)
+            events = try moveHead(of: queue, .to(position + 1), as: .undelivered(.drained), now: now)
         }
         let drained = queue.row.counters.drained &- before.counters.drained
         events += try noteDrained(drained, from: queue, now: now)
@@ -99,7 +99,7 @@ extension StoreTransaction {
         now: Timestamp
     ) throws(HoldfastError) -> [FailoverEvent] {
         let before = queue.row
-        var events = try moveHead(of: queue, move, as: .dropped, now: now)
+        var events = try moveHead(of: queue, move, as: .undelivered(reason == .expired ? .expired : .dropped), now: now)
         let dropped = queue.row.counters.dropped &- before.counters.dropped
         guard dropped > 0 else { return events }
         let lost = LostRow(
@@ -129,8 +129,9 @@ extension StoreTransaction {
         var first = positions.lowerBound
         var neighbour: (key: [UInt8], first: UInt64, row: LostRow)?
         let prefix = Key.lostPrefix(queue.region, queue: queue.row.number)
+        let end = prefix + Key.number(first)
         try scan(.lost, from: prefix) { (key, value) throws(HoldfastError) in
-            guard key.starts(with: prefix) else { return false }
+            guard key.starts(with: prefix), key.precedes(end) else { return false }
             // A row that cannot be read is not extended.
             guard let (place, found) = try? LostRow.read(key, value) else { return true }
             if place.last &+ 1 == first, found.reason == row.reason { neighbour = (key, place.first, found) }

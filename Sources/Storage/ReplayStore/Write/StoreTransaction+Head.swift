@@ -18,8 +18,11 @@ enum HeadMove: Sendable {
     case enqueuedBefore(Timestamp)
 }
 
-/// The counter for the entries that leave the head of a queue.
-enum Departure: Sendable { case acknowledged, drained, dropped, dead }
+/// How entries leave a queue, which selects their counter.
+enum Departure: Sendable {
+    case acknowledged, dead
+    case undelivered(DepartureLog.Reason)
+}
 
 /// The batch that an acknowledgement is about.
 package struct SentBatch: Sendable, Hashable {
@@ -192,6 +195,7 @@ extension StoreTransaction {
             try deleteBlock(block.header.firstPosition, of: queue.row.number)
             queue.row.storedBytes -= min(queue.row.storedBytes, block.storedBytes)
         }
+        log(queue.row.headPosition...(queue.row.headPosition + count - 1), of: block, queue, as: departure)
         queue.row.oldestEnqueuedAt = oldest
         queue.row.rawBytes -= min(queue.row.rawBytes, gone)
         queue.row.headPosition += count
@@ -201,7 +205,7 @@ extension StoreTransaction {
         change(queue)
     }
 
-    private mutating func setOldest(of queue: QueueState, _ block: VerifiedBlock) throws(HoldfastError) {
+    mutating func setOldest(of queue: QueueState, _ block: VerifiedBlock) throws(HoldfastError) {
         var oldest = block.header.firstEnqueuedAt
         if queue.row.headPosition > block.header.firstPosition {
             let index = Int(queue.row.headPosition - block.header.firstPosition)
@@ -212,8 +216,9 @@ extension StoreTransaction {
         change(queue)
     }
 
-    /// Removes all entries at once, in time that grows with the pages, not with the entries.
+    /// Removes all entries at once; for an acknowledgement, in time that grows with the pages, not with the entries.
     private mutating func emptyQueue(_ queue: QueueState, as departure: Departure) throws(HoldfastError) {
+        try logAll(of: queue, as: departure)
         try empty(.queue(queue.row.number))
         FaultPoint.reach(.queueEmpty)
         queue.row.counters.add(queue.row.entries, departure)
@@ -269,6 +274,14 @@ extension StoreTransaction {
         var events: [FailoverEvent] = []
         while queue.row.headPosition < queue.row.nextPosition {
             let row = queue.row
+            let removed = row.hasGaps ? try nextRemoval(in: queue, from: row.headPosition) : nil
+            if let removed, removed.lowerBound == row.headPosition {
+                queue.row.headPosition = min(removed.upperBound + 1, row.nextPosition)
+                change(queue)
+                continue
+            }
+            // Damage ends where removed positions begin, because those are accounted for already.
+            let limit = removed?.lowerBound ?? row.nextPosition
             let (first, second) = try firstBlocks(of: queue)
             let block = first.flatMap { first in
                 try? VerifiedBlock(first.bytes, store: storeID, queue: row.number, firstPosition: nil)
@@ -277,7 +290,7 @@ extension StoreTransaction {
             let isWhole = block.map { $0.header.lastPosition < row.nextPosition && isDecodable } ?? false
             if core.isReplicated { try checkNoRepair(isWhole ? block : nil, at: first?.position, queue) }
             guard let first else {
-                events += try passOver(queue, before: row.nextPosition, now: now)
+                events += try passOver(queue, before: limit, now: now)
                 continue
             }
             if let block, isWhole {
@@ -292,7 +305,7 @@ extension StoreTransaction {
                     continue
                 }
                 guard position <= row.headPosition else {
-                    events += try passOver(queue, before: position, now: now)
+                    events += try passOver(queue, before: min(position, limit), now: now)
                     continue
                 }
                 if block.header.lastPosition >= row.headPosition {
@@ -307,9 +320,9 @@ extension StoreTransaction {
             // The blocks before and after a damaged block show where it begins and ends. It does not reach beyond the
             // queue's end.
             let begin = first.position < row.nextPosition ? max(first.position, row.headPosition) : row.headPosition
-            let end = second.map { $0 > begin ? min($0, row.nextPosition) : row.nextPosition } ?? row.nextPosition
+            let end = second.map { $0 > begin ? min($0, limit) : limit } ?? limit
             if begin > row.headPosition {
-                events += try quarantine(queue, row.headPosition...(begin - 1), .missing, now: now)
+                events += try quarantine(queue, row.headPosition...(min(begin, limit) - 1), .missing, now: now)
                 continue
             }
             try deleteMisnamed(first.position, of: row.number)
@@ -339,8 +352,8 @@ extension RegionRow.Counters {
     mutating func add(_ count: UInt64, _ departure: Departure) {
         switch departure {
         case .acknowledged: acknowledged &+= count
-        case .drained: drained &+= count
-        case .dropped: dropped &+= count
+        case .undelivered(.drained), .undelivered(.moved): drained &+= count
+        case .undelivered: dropped &+= count
         case .dead: dead &+= count
         }
     }
@@ -349,4 +362,7 @@ extension RegionRow.Counters {
 extension RegionRow {
     /// Entries that were never delivered: dropped, or damaged.
     package var gone: UInt64 { counters.dropped &+ counters.lost }
+
+    /// Whether some positions after the cursor have no entry, because of a removal or a recovery.
+    package var hasGaps: Bool { entries != nextPosition &- headPosition }
 }

@@ -130,15 +130,27 @@ extension StoreTransaction {
             guard let block = try read(stored.bytes, of: queue, at: next), block.positions.upperBound >= next else {
                 return true
             }
-            if core.isReplicated, block.positions.lowerBound > next { throw cannotRead(queue, at: next) }
+            try checkRemoved(from: next, before: block.positions.lowerBound, in: queue)
             let first = max(next, block.positions.lowerBound)
             let new = Int(first - block.positions.lowerBound)..<block.entries.count
             waiting.blocks.add(new.lazy.map(block.entries.identity), at: first...block.positions.upperBound)
             next = block.positions.upperBound + 1
             return true
         }
-        if core.isReplicated, next < row.nextPosition { throw cannotRead(queue, at: next) }
+        try checkRemoved(from: next, before: row.nextPosition, in: queue)
         waiting.blocks.next = row.nextPosition
+    }
+
+    /// Stops a replica whose queue lacks positions that no operator has removed.
+    private func checkRemoved(from start: UInt64, before end: UInt64, in queue: QueueState) throws(HoldfastError) {
+        guard core.isReplicated else { return }
+        var position = start
+        while position < end {
+            guard let removed = try nextRemoval(in: queue, from: position), removed.lowerBound == position else {
+                throw cannotRead(queue, at: position)
+            }
+            position = removed.upperBound + 1
+        }
     }
 
     /// The last block that begins at or before a position; nil if there is none or it is damaged.
@@ -202,7 +214,7 @@ extension StoreTransaction {
         }
     }
 
-    /// Adds the dead letters to the index that it does not have yet; they come after all others.
+    /// Adds the dead letters after the last one that the index has.
     private func learnDeadLetters(of queue: QueueState) throws(HoldfastError) {
         let waiting = queue.waiting
         var first: UInt64 = 0

@@ -320,6 +320,8 @@ package struct StoreTransaction: RowReader, ~Copyable {
         }
         try delete(Key.region(region), in: .regions)
         try delete(Key.replaySettings(region), in: .controller)
+        try delete(DepartureLog.key(queue: row.number), in: .superblock)
+        core.changesKept.departures[row.number] = nil
         change(queue)
         core.queues[region] = nil
         queue.isRemoved = true
@@ -389,6 +391,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         try storeAllSingles()
         for queue in core.touchedQueues where queue.isChanged && !queue.isRemoved {
             try put(queue.row.encoded(), key: queue.key, in: .regions)
+            if queue.hasNewDepartures { try storeDepartures(of: queue) }
         }
         FaultPoint.reach(.regionRows)
         try storeSeen()
@@ -400,7 +403,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
             FaultPoint.reach(.superblock)
         }
         if core.keptChanged {
-            for (key, fields) in core.changesKept.rows { try put(fields, key: key, in: .superblock) }
+            for (key, fields) in core.changesKept.historyRows { try put(fields, key: key, in: .superblock) }
         }
         if core.eventsChanged {
             let key = Key.controller(ControllerRows.Name.events.rawValue)

@@ -3,8 +3,10 @@ internal import ReplayFormat
 internal import ReplayStore
 
 extension Checker {
-    /// Checks that each queued write is recorded as received, exactly once.
-    mutating func checkSeen(_ view: borrowing StoreView, _ region: RegionID, _ row: RegionRow) throws(HoldfastError) {
+    /// Checks the recorded identities of a queue, and returns them by origin.
+    mutating func checkSeen(_ view: borrowing StoreView, _ region: RegionID, _ row: RegionRow) throws(HoldfastError)
+        -> [RegionID: SeenRanges]
+    {
         let table = Table.seen(row.number)
         var floors: [RegionID: SeenRanges.Number] = [:]
         var previous: SeenRow.Range?
@@ -51,23 +53,23 @@ extension Checker {
                 + "duplicates: its store has the identities that it has applied."
             note("seen", table, message, region: region, severity: .warning, action: action)
         }
-        for (origin, numbers) in identities[region] ?? [:] {
-            let sorted = numbers.sorted()
-            if let twice = zip(sorted, sorted.dropFirst()).first(where: { $0 == $1 })?.0 {
+        return seen.merging(floors.mapValues { SeenRanges(floor: $0) }) { ranges, _ in ranges }
+    }
+
+    /// Reports queued writes that are not recorded as accepted, or are queued twice.
+    mutating func check(_ identities: QueuedIdentities, _ region: RegionID, _ row: RegionRow) {
+        for (origin, found) in identities.results {
+            if let twice = found.twice {
                 let message =
                     "Sequence \(twice.sequence) of '\(origin)', incarnation \(twice.incarnation), is queued twice for "
                     + "'\(region)'."
                 note("seen", .queue(row.number), message, region: region)
             }
-            let known = seen[origin] ?? SeenRanges(floor: floors[origin])
-            let unknown = numbers.first { number in
-                !known.contains(number) && !(known.floor.map { number <= $0 } ?? false)
-            }
-            if let unknown {
+            if let unknown = found.unrecorded {
                 let message =
                     "Sequence \(unknown.sequence) of '\(origin)', incarnation \(unknown.incarnation), is queued for "
                     + "'\(region)', but its identity is not recorded, so it could be queued twice."
-                note("seen", table, message, region: region)
+                note("seen", .seen(row.number), message, region: region)
             }
         }
     }

@@ -17,9 +17,6 @@ struct Checker {
         var ranges: [QueueWalk.LostRange] = []
     }
 
-    /// The identities of the queued entries, for the check of recorded identities.
-    var identities: [RegionID: [RegionID: [SeenRanges.Number]]] = [:]
-
     mutating func note(
         _ code: String,
         _ table: Table,
@@ -66,10 +63,7 @@ struct Checker {
         for (region, row) in rows {
             checkCounters(region, row)
             try checkQueue(view, region, row)
-            if level != .quick {
-                try checkSeen(view, region, row)
-                try checkDead(view, region, row)
-            }
+            if level != .quick { try checkDead(view, region, row) }
         }
         if level != .quick {
             try checkDictionaries(view)
@@ -111,9 +105,10 @@ struct Checker {
             // The damaged block's bytes are large, and no check needs them.
             row.block = []
             switch row.reason {
-            case .dropped, .expired, .discarded: ledger[place.queue, default: Departures()].dropped &+= row.entries
+            case .dropped, .expired, .discarded, .deleted:
+                ledger[place.queue, default: Departures()].dropped &+= row.entries
             case .damaged, .missing: ledger[place.queue, default: Departures()].lost &+= row.entries
-            case .removed: break
+            case .removed, .parked: break
             }
             ledger[place.queue, default: Departures()].ranges.append((place.first, place.last, row))
             checkPlace(place, row.reason, queues[place.queue], view.superblock.nextQueue)
@@ -153,7 +148,8 @@ struct Checker {
                 let message =
                     "The replay settings of region '\(region)' are damaged: \(error.description). Its "
                     + "replay has stopped."
-                let action = "Set them again: 'holdfast region replay STORE \(region)' with at least one setting."
+                let action =
+                    "Set them again: 'holdfast region replay STORE --region \(region)' with at least one setting."
                 note("settings", .controller, message, region: region, action: action)
             }
             return true
@@ -223,7 +219,7 @@ struct Checker {
             note("positions", .regions, message, region: region)
         }
         guard row.needsResync else { return }
-        for range in noted.ranges where range.row.reason != .removed {
+        for range in noted.ranges where range.row.reason != .removed && range.row.reason != .parked {
             note(
                 "lost",
                 .lost,
@@ -233,7 +229,7 @@ struct Checker {
                 positions: range.first...range.last,
                 severity: .warning,
                 action:
-                    "Copy the data to the region by other means, then run 'holdfast region clear-resync STORE \(region)'."
+                    "Copy the data to the region by other means, then run 'holdfast region clear-resync STORE --region \(region)'."
             )
         }
     }
@@ -249,17 +245,29 @@ struct Checker {
         guard view.has(table) else {
             return note("table", table, "The queue of region '\(region)' has no table.", region: region)
         }
-        var walk = QueueWalk(region: region, row: row, ranges: ledger[row.number]?.ranges ?? [])
-        let count = try view.count(table)
-        var index = 0
         let isFull = level != .quick
-        let codec = codec
+        let seen = isFull ? try checkSeen(view, region, row) : [:]
+        var walk = QueueWalk(region: region, row: row, ranges: ledger[row.number]?.ranges ?? [], seen: seen)
+        let (count, codec) = (try view.count(table), codec)
+        var index: UInt64 = 0
         try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
+            walk.take(block, decodes: isFull, codec: codec)
             index += 1
-            // The quick level reads the first and the last block, which is enough to find positions missing at either
-            // end.
-            if isFull || index == 1 || index == count { walk.take(block, decodes: isFull, codec: codec) }
-            return true
+            StoreProgress.note(.check, index, of: UInt64(clamping: count))
+            return isFull
+        }
+        // The quick level reads the first and the last block, which is enough to find positions missing at either end.
+        if !isFull, count > 1 {
+            var last: [UInt8] = []
+            try view.scanKeys(table) { (key) throws(HoldfastError) in
+                last = key
+                return true
+            }
+            try view.forEachBlock(of: row.number, from: (try? Key.number(from: last.span)) ?? .max) {
+                (block) throws(HoldfastError) in
+                walk.take(block, decodes: false, codec: codec)
+                return false
+            }
         }
         walk.end(isFull: isFull, blocks: count)
         report.blocks += count
@@ -267,7 +275,7 @@ struct Checker {
         for finding in walk.findings {
             note(finding.code, table, finding.message, region: region, positions: finding.positions)
         }
-        identities[region] = walk.identities
+        check(walk.identities, region, row)
     }
 
     private mutating func checkDead(
@@ -276,11 +284,13 @@ struct Checker {
         _ row: RegionRow
     ) throws(HoldfastError) {
         let table = Table.dead(row.number)
+        let parked = (ledger[row.number]?.ranges ?? []).filter(\.row.isRemoval)
+        let gaps = QueueGaps(row: row, noted: parked.map { $0.first...$0.last })
         var dead = 0
         try view.read(table) { (key, value) throws(FormatError) in
             dead += 1
             let (position, _) = try DeadRow.read(key, value, in: table)
-            if position >= row.headPosition {
+            if position >= row.headPosition, !gaps.areNoted(position...position) {
                 note("dead", table, "The dead letter at \(position) is also queued.", region: region)
             }
         } refuse: { _, error in

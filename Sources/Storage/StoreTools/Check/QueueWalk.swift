@@ -17,10 +17,13 @@ struct QueueWalk {
 
     let region: RegionID
     let row: RegionRow
+    /// The gaps that the table `lost` lists.
     private let ranges: [LostRange]
+    private let gaps: QueueGaps
+    /// The chain's digest after each gap, by the gap's last position.
+    private let anchors: [UInt64: Hash128]
     private(set) var findings: [Finding] = []
-    /// The identities of the queued entries, by origin.
-    private(set) var identities: [RegionID: [SeenRanges.Number]] = [:]
+    private(set) var identities: QueuedIdentities
 
     /// The next expected position; nil before the first block.
     private var next: UInt64?
@@ -43,10 +46,13 @@ struct QueueWalk {
         return start >= position
     }
 
-    init(region: RegionID, row: RegionRow, ranges: [LostRange]) {
+    init(region: RegionID, row: RegionRow, ranges: [LostRange], seen: [RegionID: SeenRanges]) {
         self.region = region
         self.row = row
-        self.ranges = ranges.filter { $0.row.reason == .damaged || $0.row.reason == .missing }
+        self.ranges = ranges.filter(\.row.isGap)
+        gaps = QueueGaps(row: row, noted: self.ranges.map { $0.first...$0.last })
+        anchors = Dictionary(self.ranges.map { ($0.last, $0.row.anchor) }) { _, last in last }
+        identities = QueuedIdentities(seen)
     }
 
     private mutating func note(_ code: String, _ message: String, _ first: UInt64? = nil, _ last: UInt64? = nil) {
@@ -56,7 +62,10 @@ struct QueueWalk {
 
     private mutating func noteMissing(_ first: UInt64, _ last: UInt64) {
         isDamaged = true
-        note("missing", "Positions \(first) to \(last) are missing.", first, last)
+        for range in gaps.unnoted(in: first...last) {
+            let (first, last) = (range.lowerBound, range.upperBound)
+            note("missing", "Positions \(first) to \(last) are missing.", first, last)
+        }
     }
 
     /// Checks the next block.
@@ -94,20 +103,13 @@ struct QueueWalk {
     }
 
     /// Whether the table `lost` lists every position from `first` to `last`.
-    private func areNoted(_ first: UInt64, _ last: UInt64) -> Bool {
-        var position = first
-        for range in ranges where range.first <= position && range.last >= position {
-            if range.last >= last { return true }
-            position = range.last + 1
-        }
-        return false
-    }
+    private func areNoted(_ first: UInt64, _ last: UInt64) -> Bool { gaps.areNoted(first...last) }
 
     private mutating func checkPlace(_ header: BlockHeader, decodes: Bool) {
         let position = header.firstPosition
         if let next {
             if position > next, decodes, !closeDamaged(from: next, before: position) {
-                chain = ranges.last { $0.last == position - 1 }?.row.anchor
+                chain = anchors[position - 1]
                 if chain == .zero { chain = nil }
                 if !areNoted(next, position - 1) {
                     chain = nil
@@ -145,9 +147,7 @@ struct QueueWalk {
             }
             entries += 1
             rawBytes += UInt64(kept.rawBytes(index))
-            let write = kept.identity(index)
-            let number = SeenRanges.Number(incarnation: write.incarnation, sequence: write.sequence)
-            identities[write.origin, default: []].append(number)
+            identities.add(kept.identity(index))
         }
         if kept.rawBytes != Int(block.header.rawBytes) || kept.enqueuedAt(0) != block.header.firstEnqueuedAt {
             note("block", "The header at position \(first) does not match its entries.")
@@ -200,7 +200,11 @@ struct QueueWalk {
         }
         // Damage also changes the sums, but was already reported.
         guard isFull, !isDamaged else { return }
-        // If the queue ends with lost positions, the row has the digest after the last existing entry.
+        // If the queue ends with lost positions, the row has the digest after the last existing entry. A removal does
+        // not change the row's digest, which is then that after the last gap.
+        if ranges.contains(where: { $0.first >= end && $0.row.isRemoval }) {
+            chain = anchors[row.nextPosition - 1].flatMap { $0 == .zero ? nil : $0 }
+        }
         if let chain, chain != row.chain, end <= row.nextPosition {
             note("chain", "The digest chain does not end with the digest in the region's row.")
         }

@@ -1,12 +1,12 @@
 internal import RegionFailover
 package import ReplayFormat
-internal import ReplayStore
+package import ReplayStore
 
 /// Consecutive sequences of one origin and incarnation.
 package typealias IdentityRange = SeenRow.Range
 
 extension IdentityRange {
-    init(_ identity: WriteIdentity) {
+    package init(_ identity: WriteIdentity) {
         self.init(identity.origin, identity.incarnation, identity.sequence...identity.sequence)
     }
 
@@ -38,7 +38,7 @@ extension IdentityRange {
 }
 
 /// A set of identities, stored as ranges of sequences for each origin and incarnation.
-struct IdentitySet {
+package struct IdentitySet: Sendable {
     private struct Life: Hashable {
         var origin: RegionID
         var incarnation: UInt64
@@ -48,15 +48,44 @@ struct IdentitySet {
     /// For each origin, the greatest identity that may have been forgotten.
     private var floors: [RegionID: SeenRanges.Number] = [:]
 
-    init(_ all: some Sequence<IdentityRange> = []) {
+    /// The number of ranges of one incarnation at which they are merged, so that sparse sequences take bounded memory.
+    private var settleAt = 4 * StoreLimits.seenRangesMax
+
+    package init(_ all: some Sequence<IdentityRange> = []) {
         for range in all { insert(range) }
         settle()
     }
 
     /// Adds a range, in any order; call ``settle()`` after the last.
-    mutating func insert(_ range: IdentityRange) {
+    package mutating func insert(_ range: IdentityRange) {
         let life = Life(origin: range.origin, incarnation: range.incarnation)
         ranges[life, default: []].join(range.first...range.last)
+        guard ranges[life]?.count == settleAt else { return }
+        settle()
+        settleAt = max(settleAt, 2 * (ranges[life]?.count ?? 0))
+    }
+
+    package func contains(_ identity: WriteIdentity) -> Bool { !overlapping(IdentityRange(identity)).isEmpty }
+
+    /// Whether the set may have forgotten `identity`.
+    func mayHaveForgotten(_ identity: WriteIdentity) -> Bool {
+        floors[identity.origin].map { SeenRanges.Number(identity) <= $0 } ?? false
+    }
+
+    /// The part of `range` that the set cannot have forgotten; nil if there is none.
+    func aboveFloor(_ range: IdentityRange) -> IdentityRange? {
+        guard let floor = floors[range.origin], floor.incarnation >= range.incarnation else { return range }
+        guard floor.incarnation == range.incarnation, floor.sequence < range.last else { return nil }
+        return range.with(max(range.first, floor.sequence + 1), range.last)
+    }
+
+    /// All ranges, ordered by origin, incarnation and sequence.
+    var all: [IdentityRange] {
+        ranges.sorted { ($0.key.origin, $0.key.incarnation) < ($1.key.origin, $1.key.incarnation) }.flatMap {
+            life,
+            ranges in
+            ranges.map { IdentityRange(life.origin, life.incarnation, $0) }
+        }
     }
 
     /// Records that all identities of `origin` up to `floor` may have been forgotten.
@@ -65,7 +94,7 @@ struct IdentitySet {
     }
 
     /// Sorts and merges the ranges, and removes identities at or below the floors.
-    mutating func settle() {
+    package mutating func settle() {
         for (life, all) in ranges {
             var kept = all
             if let floor = floors[life.origin], floor.incarnation >= life.incarnation {
@@ -117,6 +146,23 @@ extension [ClosedRange<UInt64>] {
             last.upperBound == .max || last.upperBound + 1 >= range.lowerBound
         else { return append(range) }
         self[count - 1] = last.lowerBound...Swift.max(last.upperBound, range.upperBound)
+    }
+}
+
+extension StoreView {
+    /// The identities that a queue has accepted.
+    package func acceptedIdentities(of queue: UInt32) throws(HoldfastError) -> IdentitySet {
+        let table = Table.seen(queue)
+        var set = IdentitySet()
+        try readAll(table) { (key, value) throws(FormatError) in
+            if let range = try SeenRow.range(key, value, in: table) {
+                set.insert(range)
+            } else if let (origin, floor) = try SeenRow.floor(key, value, in: table) {
+                set.forget(through: floor, of: origin)
+            }
+        }
+        set.settle()
+        return set
     }
 }
 

@@ -42,57 +42,32 @@ package enum StoreDiff {
         package var other: Other?
     }
 
-    /// The differences of one region.
-    package struct Region: Sendable {
-        package var region: RegionID
-        package var items: [Item]
-        /// The last position up to which both stores have had the same entries; nil where it is unknown.
-        package var sameThrough: UInt64?
+    /// The regions that at least one of the stores has, in order.
+    package static func regions(_ first: StoreReader, _ second: StoreReader) throws(HoldfastError) -> [RegionID] {
+        let read = { (view: borrowing StoreView) throws(HoldfastError) in try view.regionRows().map(\.0) }
+        return Set(try first.look(read) + second.look(read)).sorted()
     }
 
-    /// Compares two stores region by region.
+    /// Calls `body` with each difference between the writes of a region, as soon as it is found.
     ///
-    /// Both must have passed a full check.
-    package static func regions(_ first: StoreReader, _ second: StoreReader) throws(HoldfastError) -> [Region] {
-        let names = Set(try first.regionNames()).union(try second.regionNames())
-        var regions: [Region] = []
-        for name in names.sorted() {
-            switch (try first.outline(of: name), try second.outline(of: name)) {
-            case (let here?, let there?): regions.append(compare(name, here, there))
-            case (let here, _):
-                let side: Side = here == nil ? .second : .first
-                regions.append(Region(region: name, items: [Item(kind: .region, side: side)], sameThrough: nil))
-            }
+    /// Both stores must have passed a full check, and must not change meanwhile.
+    package static func compare(
+        _ region: RegionID,
+        _ first: StoreReader,
+        _ second: StoreReader,
+        _ body: (Item) throws -> Void
+    ) throws {
+        let outlines = (try QueueOutline(first, region), try QueueOutline(second, region))
+        guard case (let here?, let there?) = outlines else {
+            return try body(Item(kind: .region, side: outlines.0 == nil ? .second : .first))
         }
-        return regions
-    }
-
-    private static func compare(_ name: RegionID, _ first: QueueOutline, _ second: QueueOutline) -> Region {
-        let same = sameThrough(first, second)
-        var items = missing(.first, first, second, same) + missing(.second, second, first, same)
-        // Equal chains mean equal content.
-        let known = same.map { $0 + 1 } ?? 0
-        var hashes: [WriteIdentity: UInt64] = [:]
-        for run in second.runs {
-            for (identity, position) in run.entries where position >= known {
-                hashes[identity] = second.hash(at: position)
-            }
-        }
-        var differing: [IdentityRange] = []
-        for run in first.runs {
-            for (identity, position) in run.entries where position >= known {
-                guard let hash = hashes[identity], hash != first.hash(at: position) else { continue }
-                if differing.isEmpty || !differing[differing.count - 1].extend(by: identity) {
-                    differing.append(IdentityRange(identity))
-                }
-            }
-        }
-        items += differing.map { Item(kind: .content, side: .first, range: $0) }
-        return Region(region: name, items: items, sameThrough: same)
+        let same = try sameThrough(here, there)
+        try compare(.first, here, there, same, body)
+        try compare(.second, there, here, same, body)
     }
 
     /// The last position up to which both have had the same entries.
-    private static func sameThrough(_ first: QueueOutline, _ second: QueueOutline) -> UInt64? {
+    private static func sameThrough(_ first: QueueOutline, _ second: QueueOutline) throws(HoldfastError) -> UInt64? {
         // The chains agree up to some position, and differ everywhere after it. In a gap, the chain is unknown.
         let (ours, theirs) = (first.known, second.known)
         var same: UInt64?
@@ -102,10 +77,10 @@ package enum StoreDiff {
             var (low, high) = (start, min(ours[index].upperBound, theirs[other].upperBound))
             if ours[index].upperBound < theirs[other].upperBound { index += 1 } else { other += 1 }
             guard low <= high else { continue }
-            guard first.chain(before: low) == second.chain(before: low) else { break }
+            guard try first.chain(before: low) == second.chain(before: low) else { break }
             while low < high {
                 let middle = high - (high - low) / 2
-                if first.chain(before: middle) == second.chain(before: middle) {
+                if try first.chain(before: middle) == second.chain(before: middle) {
                     low = middle
                 } else {
                     high = middle - 1
@@ -116,29 +91,65 @@ package enum StoreDiff {
         return same
     }
 
-    /// The writes that `here` has and `there` lacks.
-    private static func missing(_ side: Side, _ here: QueueOutline, _ there: QueueOutline, _ same: UInt64?) -> [Item] {
+    /// Reports the writes that `here` has and `there` lacks, and for the first side those whose content differs.
+    private static func compare(
+        _ side: Side,
+        _ here: QueueOutline,
+        _ there: QueueOutline,
+        _ same: UInt64?,
+        _ body: (Item) throws -> Void
+    ) throws {
         // After the last common position, positions are comparable only if the other store's queue ends there.
-        let comparable = same.map { $0 + 1 == there.next ? UInt64.max : $0 } ?? 0
-        var items: [Item] = []
-        for run in here.runs {
-            for part in run.range.without(there.queued) {
-                for (piece, other) in there.fate(of: part) {
-                    let start = run.position(of: piece.first)
-                    let end = run.position(of: piece.last)
-                    let positions = end <= comparable ? start...end : nil
-                    items.append(Item(kind: .queued, side: side, range: piece, positions: positions, other: other))
-                }
+        let comparable = same.map { $0 + 1 == there.row.nextPosition ? UInt64.max : $0 } ?? 0
+        var open: Item?
+        func flush() throws {
+            guard var item = open.take() else { return }
+            if item.kind == .content || item.positions?.upperBound ?? 0 > comparable { item.positions = nil }
+            try body(item)
+        }
+        // The queued writes that are recorded here and unknown there.
+        var queued = IdentitySet()
+        for (number, positions) in here.blocks.enumerated() {
+            StoreProgress.note(
+                .compare,
+                positions.upperBound - here.row.headPosition,
+                of: here.row.nextPosition - here.row.headPosition
+            )
+            // Equal chains mean equal entries at equal positions.
+            if positions.upperBound <= same ?? 0, positions.lowerBound >= there.row.headPosition, !there.row.hasGaps {
+                continue
+            }
+            let entries = try here.entries(ofBlock: number)
+            let hashes = try there.hashes(of: entries.map(\.write.identity))
+            for entry in entries {
+                let identity = entry.write.identity
+                let hash = hashes[identity]
+                if let hash, side == .second || hash == Chain.hash(entry.write) { continue }
+                let (kind, other): (Kind, Other?) = hash == nil ? (.queued, there.fate(of: identity)) : (.content, nil)
+                if other == .never, here.seen.contains(identity) { queued.insert(IdentityRange(identity)) }
+                if open?.extend(kind, other, by: entry) == true { continue }
+                try flush()
+                let positions = entry.position...entry.position
+                open = Item(kind: kind, side: side, range: IdentityRange(identity), positions: positions, other: other)
             }
         }
-        for range in here.seen {
-            for left in range.without(here.queued) {
-                for (piece, other) in there.fate(of: left) where other == .never {
-                    items.append(Item(kind: .left, side: side, range: piece, other: other))
-                }
-            }
+        try flush()
+        queued.settle()
+        for range in here.seen.all.flatMap({ $0.without(there.seen) }).flatMap({ $0.without(queued) }) {
+            guard let unknown = there.seen.aboveFloor(range) else { continue }
+            try body(Item(kind: .left, side: side, range: unknown, other: .never))
         }
-        return items
+    }
+}
+
+extension StoreDiff.Item {
+    /// Adds an entry if it differs in the same way, and follows in both sequence and position.
+    fileprivate mutating func extend(_ kind: StoreDiff.Kind, _ other: StoreDiff.Other?, by entry: QueueEntry) -> Bool {
+        guard self.kind == kind, self.other == other, let known = positions, known.upperBound + 1 == entry.position,
+            range?.extend(by: entry.write.identity) == true
+        else { return false }
+        positions = known.lowerBound...entry.position
+        return true
     }
 }
 

@@ -28,13 +28,15 @@ enum DictionaryTraining {
         var step = max(1, Int(clamping: entries) / sampleEntries / samplesWanted)
         var samples: [[UInt8]] = []
         var bytes = 0
-        var parts = 0
+        var (parts, done) = (0, UInt64(0))
         for row in rows {
             var part: [FrameContent.Entry] = []
             try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
                 let held = try StoreRewrite.verified(.queue(row.number)) { () throws(FormatError) in
                     try block.verified().entries(codec)
                 }
+                done += UInt64(held.count)
+                StoreProgress.note(.read, done, of: entries)
                 for entry in held
                 where entry.position >= row.headPosition && entry.write.rawBytes <= entryBytesMax {
                     part.append(FrameContent.Entry(write: entry.write, enqueuedAt: entry.enqueuedAt))

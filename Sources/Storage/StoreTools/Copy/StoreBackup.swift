@@ -15,14 +15,12 @@ package enum StoreBackup {
     /// A backup can be read like a store, but never opened for writing, because it has its store's identity.
     ///
     /// `time`: The time that the backup records for its creation.
-    /// `progress`: Called with the number of copied pairs, and the total.
     package static func make(
         of source: String,
         at destination: String,
-        time: Timestamp,
-        progress: (Int64, Int64) -> Void = { _, _ in }
+        time: Timestamp
     ) throws(HoldfastError) -> StoreCompact.Report {
-        let report = try StoreCompact.copy(from: source, to: destination, Rewriting(.backup(time)), progress: progress)
+        let report = try StoreCompact.copy(from: source, to: destination, Rewriting(.backup(time)))
         FaultPoint.reach(.backup)
         return report
     }
@@ -42,14 +40,12 @@ package enum StoreBackup {
         _ backup: String,
         to destination: String,
         as identity: StoreID,
-        epochSeen: UInt64? = nil,
-        progress: (Int64, Int64) -> Void = { _, _ in }
+        epochSeen: UInt64? = nil
     ) throws(HoldfastError) -> StoreCompact.Report {
         let report = try StoreCompact.copy(
             from: backup,
             to: destination,
-            Rewriting(.restored(Restoration(identity, epochSeen: epochSeen))),
-            progress: progress
+            Rewriting(.restored(Restoration(identity, epochSeen: epochSeen)))
         )
         FaultPoint.reach(.restore)
         return report

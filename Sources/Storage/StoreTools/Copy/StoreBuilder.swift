@@ -27,7 +27,7 @@ package final class StoreBuilder {
     @TaskLocal package static var mistake: Mistake?
 
     /// The most bytes in one transaction, because LMDB keeps a transaction's pages in memory.
-    private static let batchBytesMax = 16 << 20
+    private static let batchBytesMax = 4 << 20
 
     /// Starts a new store at `path`, or the new file `file` in the directory of a store that the caller has locked.
     ///

@@ -31,17 +31,14 @@ package enum StoreCompact {
     ///
     /// The source is not changed, and may be in use: the copy has its state as of one commit. On return, the copy is
     /// verified and on the disk. If this throws, nothing is left at `destination`.
-    ///
-    /// `progress`: Called with the number of copied pairs, and the total.
     package static func copy(
         from source: String,
         to destination: String,
-        _ rewriting: Rewriting = Rewriting(),
-        progress: (Int64, Int64) -> Void = { _, _ in }
+        _ rewriting: Rewriting = Rewriting()
     ) throws(HoldfastError) -> Report {
         let reader = try StoreReader.open(source, by: .transaction)
         do throws(HoldfastError) {
-            return try write(reader, destination, DataFile.name, rewriting, progress)
+            return try write(reader, destination, DataFile.name, rewriting)
         } catch {
             throw explained(error, destination)
         }
@@ -65,8 +62,7 @@ package enum StoreCompact {
     ///   never changes.
     package static func inPlace(
         _ path: String,
-        _ rewriting: Rewriting = Rewriting(),
-        progress: (Int64, Int64) -> Void = { _, _ in }
+        _ rewriting: Rewriting = Rewriting()
     ) throws(HoldfastError) -> Report {
         do throws(HoldfastError) {
             try DataFile.inspect(path + "/" + DataFile.name)
@@ -88,7 +84,7 @@ package enum StoreCompact {
         do throws(HoldfastError) {
             let reader = try StoreReader.open(path, isLocked: true)
             try reader.checkNoBackup()
-            report = try write(reader, path, DataFile.compactName, rewriting, progress)
+            report = try write(reader, path, DataFile.compactName, rewriting)
         } catch {
             let failure = explained(error, path)
             try? held.removeLeftovers()
@@ -113,15 +109,14 @@ package enum StoreCompact {
         _ reader: StoreReader,
         _ destination: String,
         _ file: String,
-        _ rewriting: Rewriting,
-        _ progress: (Int64, Int64) -> Void
+        _ rewriting: Rewriting
     ) throws(HoldfastError) -> Report {
         let before = try reader.fileSize()
         let builder = try StoreBuilder(destination, file: file)
         let codec = reader.codec
         let (rewritten, superblock, carried) = try reader.look { (view) throws(HoldfastError) in
             var rewrite = StoreRewrite(rewriting: rewriting, codec: codec)
-            let superblock = try rewrite.copy(view, to: builder, progress)
+            let superblock = try rewrite.copy(view, to: builder)
             return (rewrite.report, superblock, try CarriedRows(view, withLog: rewriting.keepsLog))
         }
         try verify(destination, file, superblock, carried)

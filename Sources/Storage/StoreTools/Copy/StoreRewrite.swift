@@ -18,7 +18,7 @@ package struct Rewriting: Sendable {
     }
 
     package var purpose = Purpose.same
-    /// Whether to merge small neighbouring blocks.
+    /// Whether this is a compaction, which merges small neighbouring blocks and replaces the dictionaries.
     package var mergesBlocks = false
     /// The zstd level for every block; nil copies blocks that are not merged without compressing them again.
     package var level: Int?
@@ -37,6 +37,7 @@ package struct Rewriting: Sendable {
 /// Copies a store to a new file.
 struct StoreRewrite {
     let rewriting: Rewriting
+    /// Decompresses the blocks of the source.
     let codec: FrameCodec
     /// The counts so far.
     private(set) var report = StoreCompact.Report()
@@ -59,35 +60,33 @@ struct StoreRewrite {
     /// Copies and verifies every pair; returns the copy's superblock.
     mutating func copy(
         _ view: borrowing StoreView,
-        to builder: StoreBuilder,
-        _ progress: (Int64, Int64) -> Void
+        to builder: StoreBuilder
     ) throws(HoldfastError) -> Superblock {
-        var total: Int64 = 0
-        for table in view.tables { total += Int64(try view.count(table)) }
-        var done: Int64 = 0
+        var total: UInt64 = 0
+        for table in view.tables { total += UInt64(clamping: try view.count(table)) }
+        var done: UInt64 = 0
         func count() {
             done += 1
-            if done % 256 == 0 { progress(done, total) }
+            StoreProgress.note(.copy, done, of: total)
         }
         let rows = try view.regionRows()
         let known = Set(rows.map(\.1.number))
         var dictionaries = try view.dictionaries()
-        if rewriting.trainsDictionary, let trained = try DictionaryTraining.train(view, codec) {
+        // A dictionary has fragments of the entries on which it was trained, and those may have left since.
+        let replaces = rewriting.trainsDictionary || rewriting.mergesBlocks && !dictionaries.isEmpty
+        let encoder = replaces ? FrameCodec() : codec
+        if replaces { dictionaries = [:] }
+        if replaces, let trained = try DictionaryTraining.train(view, codec) {
             // Use a number above all existing ones, including those of unreadable rows.
-            let (number, isNone) = try view.lastDictionary().addingReportingOverflow(1)
-            guard !isNone else {
-                throw .damaged(
-                    "A key of 'dictionaries' has the highest possible number, so a new dictionary cannot get one. "
-                        + "Compact without --train-dictionary first, which removes that row."
-                )
-            }
-            if codec.add(dictionary: trained, number: number) {
+            // The copy has no other dictionary, so it can start again at 1 after a key with the highest number.
+            let number = max(1, try view.lastDictionary() &+ 1)
+            if encoder.add(dictionary: trained, number: number) {
                 dictionaries[number] = trained
                 (report.dictionary, report.dictionaryBytes) = (number, trained.count)
                 FaultPoint.reach(.dictionaryTrain)
             }
         }
-        for (region, row) in rows { try copyQueue(view, to: builder, region, row, count) }
+        for (region, row) in rows { try copyQueue(view, to: builder, region, row, encoder, count) }
         for table in view.tables where CarriedRows.isCarried(table, known) && (table != .raft || rewriting.keepsLog) {
             switch table {
             case .seen, .dead: try builder.make(table)
@@ -108,7 +107,7 @@ struct StoreRewrite {
                 FaultPoint.reach(.dictionaryPut)
             }
         }
-        progress(total, total)
+        StoreProgress.note(.copy, total, of: total)
         let superblock = try superblock(of: view)
         try builder.finish(superblock, view.keptChanges())
         return superblock
@@ -120,12 +119,13 @@ struct StoreRewrite {
         to builder: StoreBuilder,
         _ region: RegionID,
         _ row: RegionRow,
+        _ encoder: FrameCodec,
         _ count: () -> Void
     ) throws(HoldfastError) {
         let table = Table.queue(row.number)
         try builder.make(table)
         let store = try superblock(of: view).store
-        var queue = QueueRewrite(row: row, rewriting: rewriting, store: store, codec: codec)
+        var queue = QueueRewrite(row: row, rewriting: rewriting, store: store, codec: codec, encoder: encoder)
         try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
             try queue.take(try Self.verified(table) { () throws(FormatError) in try block.verified() }, builder)
             count()
@@ -159,12 +159,14 @@ struct StoreRewrite {
 
 /// Copies one queue, and merges neighbouring blocks while they fit into one; no block is split.
 ///
-/// As a result, no two neighbours could be merged further, and a block that is already full is copied byte for byte.
+/// As a result, no two neighbours could be merged further, and a full block of queued entries is copied byte for byte.
 private struct QueueRewrite {
     let row: RegionRow
     let rewriting: Rewriting
     let store: StoreID
     let codec: FrameCodec
+    /// Compresses the new blocks; another object than `codec` if the copy does not keep the source's dictionaries.
+    let encoder: FrameCodec
     /// The blocks to merge into one.
     var group: [VerifiedBlock] = []
     var groupEntries = 0
@@ -192,7 +194,12 @@ private struct QueueRewrite {
     /// Writes the blocks that were added since the last call.
     mutating func flush(_ builder: StoreBuilder) throws(HoldfastError) {
         guard !group.isEmpty else { return }
-        let isWhole = group.count == 1 && rewriting.level == nil && !rewriting.trainsDictionary
+        let first = group[0].header
+        // No bytes of an entry that has left may reach the copy, and a skipped entry can be the duplicate of one.
+        let hasOthers = first.firstPosition < row.headPosition || first.skipped != nil
+        let isEncodedAgain =
+            rewriting.level != nil || rewriting.trainsDictionary || first.dictionary != nil && encoder !== codec
+        let isWhole = group.count == 1 && !hasOthers && !isEncodedAgain
         let (header, bytes) = try isWhole ? (group[0].header, group[0].bytes(in: store)) : merged()
         if let dictionary = header.dictionary { usedDictionaries.insert(dictionary) }
         try builder.putRaw(bytes, key: Key.number(header.firstPosition), in: .queue(row.number))
@@ -233,7 +240,7 @@ private struct QueueRewrite {
             )
         }
         let level = rewriting.level ?? Rewriting.mergeLevel
-        let frame = PreparedFrame(entries, codec: codec, level: level, isThorough: true)
+        let frame = PreparedFrame(entries, codec: encoder, level: level, isThorough: true)
         let position = max(row.headPosition, group[0].header.firstPosition)
         let header = frame.header(store: store, queue: row.number, at: position, chain: &before)
         return (header, header.block(with: frame.bytes))

@@ -62,7 +62,7 @@ extension ReplayStore {
         try await read { (view) throws(HoldfastError) in
             let builder = try StoreBuilder(directory, file: DataFile.name)
             var rewrite = StoreRewrite(rewriting: Rewriting(purpose), codec: codec)
-            let superblock = try rewrite.copy(view, to: builder) { _, _ in }
+            let superblock = try rewrite.copy(view, to: builder)
             try StoreCompact.verify(directory, DataFile.name, superblock, try CarriedRows(view))
             try builder.complete()
         }

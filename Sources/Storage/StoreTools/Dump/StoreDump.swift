@@ -17,6 +17,8 @@ package struct DumpHeader: Sendable {
         package var anchors: [UInt64: Hash128]
         /// The first block after `through`, where the region's row is older than its queue.
         package var beyond: UInt64?
+        /// The gaps that the rows of the header explain; nil in a header that was read from a dump.
+        package var gaps: QueueGaps?
 
         package init(
             region: RegionID,
@@ -24,7 +26,8 @@ package struct DumpHeader: Sendable {
             head: UInt64,
             through: UInt64,
             anchors: [UInt64: Hash128],
-            beyond: UInt64? = nil
+            beyond: UInt64? = nil,
+            gaps: QueueGaps? = nil
         ) {
             self.region = region
             self.queue = queue
@@ -32,6 +35,7 @@ package struct DumpHeader: Sendable {
             self.through = through
             self.anchors = anchors
             self.beyond = beyond
+            self.gaps = gaps
         }
     }
 
@@ -67,7 +71,8 @@ extension StoreReader {
                         head: row.headPosition,
                         through: row.nextPosition - 1,
                         anchors: try view.anchors(region, row, codec),
-                        beyond: try view.blockBeyond(row)
+                        beyond: try view.blockBeyond(row),
+                        gaps: try view.gaps(of: region, queue: row.number)
                     )
                 )
             }
@@ -95,7 +100,7 @@ extension StoreView {
         }
         for (range, anchor) in noted {
             let behind = range.upperBound &+ 1
-            guard anchors[behind] == nil else { continue }
+            guard behind >= row.headPosition, anchors[behind] == nil else { continue }
             if anchor != .zero {
                 anchors[behind] = anchor
             } else if behind > row.headPosition,

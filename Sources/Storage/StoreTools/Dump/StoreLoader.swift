@@ -141,6 +141,7 @@ package final class StoreLoader {
         queue.next = entry.position + 1
         queues[region] = queue
         entries += 1
+        if entries.isMultiple(of: 64) { StoreProgress.note(.load, entries) }
     }
 
     /// Sets the chain's digest before the entry of a region at `position`, where the next entries start.
@@ -239,6 +240,8 @@ package final class StoreLoader {
                 }
                 Self.acknowledge(&row, leaving: queue)
             }
+            // If the queue ends with a gap, its chain ends with the digest after that gap.
+            if queue.next != row.nextPosition, let anchor = queue.anchors[row.nextPosition] { queue.chain = anchor }
             if queue.isRechained, queue.entries > 0 { row.chain = queue.chain }
             row.storedBytes = queue.storedBytes
             let isWhole =

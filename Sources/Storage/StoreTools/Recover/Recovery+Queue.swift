@@ -20,6 +20,12 @@ extension Recovery {
         var next = known?.headPosition ?? blocks.keys.min() ?? 1
         // If the row is from the newest commit, its queue has no entries at or after its end.
         let end = isTrusted ? known?.nextPosition ?? .max : .max
+        // An older version of a block can have entries that an operator has removed, and those must not come back.
+        let removals = rows.lost.values.filter {
+            $0.place.queue == number && $0.place.region == region && $0.row.isRemoval
+        }
+        .sorted { $0.place.first < $1.place.first }
+        let removed = QueueGaps(row: nil, noted: removals.map { $0.place.first...$0.place.last })
         var first: UInt64?
         var chain: Hash128?
         var gaps: [(range: ClosedRange<UInt64>, anchor: Hash128)] = []
@@ -37,31 +43,38 @@ extension Recovery {
                     gaps.append((next...(from - 1), running.digest))
                     chain = nil
                 }
+                var followsGap = false
                 for entry in entries {
-                    if entry.position == from, chain == nil || first == nil {
-                        loader.begin(region, at: from, chain: running.digest)
-                        if let gap = gaps.last, gap.range.upperBound == from - 1 {
+                    let isRemoved = !removals.isEmpty && removed.areNoted(entry.position...entry.position)
+                    defer { followsGap = isRemoved }
+                    if entry.position == from && (chain == nil || first == nil) || followsGap {
+                        loader.begin(region, at: entry.position, chain: running.digest)
+                        if let gap = gaps.last, gap.range.upperBound == entry.position - 1 {
                             gaps[gaps.count - 1].anchor = running.digest
                         }
                     }
                     running.add(entry.write, enqueuedAt: entry.enqueuedAt)
-                    guard entry.position >= from else { continue }
+                    guard entry.position >= from, !isRemoved else { continue }
                     try loader.add(entry, to: region)
                     seen.insert(IdentityRange(entry.write.identity))
                     first = first ?? entry.position
                 }
-                chain = running.digest
+                chain = followsGap ? nil : running.digest
                 next = place.header.lastPosition + 1
                 break
             }
         }
         let tail = try loader.tail(of: region)
         if let known, next > known.nextPosition { result.isAcknowledgedUnknown = true }
+        if let last = removals.last { row.nextPosition = max(row.nextPosition, last.place.last + 1) }
         if next < row.nextPosition {
             gaps.append((next...(row.nextPosition - 1), tail.entries > 0 ? tail.chain : row.chain))
             next = row.nextPosition
         }
         row.nextPosition = next
+        gaps = gaps.flatMap { gap in
+            removed.unnoted(in: gap.range).map { ($0, $0.upperBound == gap.range.upperBound ? gap.anchor : .zero) }
+        }
         result.recovered = tail.entries
         result.lost = gaps.map(\.range)
         // Positions missing at the head have left the queue; the others are skipped when the head reaches them.
@@ -69,6 +82,10 @@ extension Recovery {
         (row.entries, row.rawBytes) = (tail.entries, tail.rawBytes)
         row.oldestEnqueuedAt = tail.entries > 0 ? tail.oldest : row.oldestEnqueuedAt
         if tail.entries > 0 { row.chain = tail.chain }
+        if let last = removals.last, last.place.last == next - 1 {
+            row.chain = last.row.anchor
+            loader.begin(region, at: next, chain: row.chain)
+        }
         // The attempts belong to the entry at the head.
         if !isTrusted || row.headPosition != known?.headPosition { row.attempts = 0 }
         for letter in rows.dead[number] ?? [:] {
@@ -111,7 +128,7 @@ extension Recovery {
         func sum(_ reasons: [LostRow.Reason]) -> UInt64 {
             ledger.values.reduce(0) { reasons.contains($1.reason) ? $0 &+ $1.entries : $0 }
         }
-        row.counters.dropped = sum([.dropped, .expired, .discarded])
+        row.counters.dropped = sum([.dropped, .expired, .discarded, .deleted])
         row.counters.lost = sum([.damaged, .missing])
         row.counters.dead = result.dead
         row.counters.retried = min(row.counters.retried, row.nextPosition - 1)

@@ -173,6 +173,9 @@ struct Recovery {
             superblock.hasWAL = old.hasWAL
         }
         if rows.controller[WALState.key] != nil { superblock.hasWAL = true }
+        if rows.lost.values.contains(where: \.row.isRemoval) {
+            superblock.incompatibleFeatures |= Superblock.removalFeature
+        }
         superblock.nextQueue = next
         superblock.hasLeases = snapshot.leases.needsClosing
         for (name, fields) in superblock.encoded() {

@@ -90,18 +90,17 @@ package enum StoreRecover {
         _ path: String,
         to destination: String,
         knowing knowledge: Knowledge = Knowledge(),
-        now: Timestamp,
-        progress: (Int64, Int64) -> Void = { _, _ in }
+        now: Timestamp
     ) throws(HoldfastError) -> Report {
         let data: File
         do throws(HoldfastError) { data = try DataFile.open(path + "/" + DataFile.name) } catch { throw error.at(path) }
         let file = try pages { () throws(PageError) in try PageFile.salvaging(data) }
         var source = try pages { () throws(PageError) in try Source(file) }
-        var salvage = try Salvage(file, source.leaves, progress)
+        var salvage = try Salvage(file, source.leaves)
         if source.isRebuilt, salvage.rows.damaged > 0 {
             // More than a torn meta page is damaged, so a page of the rebuilt tree may be from an older commit.
             source = try pages { () throws(PageError) in try Source(all: file) }
-            salvage = try Salvage(file, source.leaves, progress)
+            salvage = try Salvage(file, source.leaves)
         }
         FaultPoint.reach(.recoverRead)
         var rows = salvage.rows
@@ -217,14 +216,13 @@ private struct Salvage {
     /// The number of pairs on these pages.
     private(set) var pairs: UInt64 = 0
 
-    init(_ file: PageFile, _ numbers: [UInt64], _ progress: (Int64, Int64) -> Void) throws(HoldfastError) {
-        let total = Int64(clamping: numbers.count)
+    init(_ file: PageFile, _ numbers: [UInt64]) throws(HoldfastError) {
         for (index, leaf) in numbers.enumerated() {
             let pairs = try salvagePairs(file, leaf: leaf)
             if !pairs.isEmpty { leaves += 1 }
             self.pairs += UInt64(pairs.count)
             rows.take(pairs, page: leaf)
-            if index % 256 == 0 { progress(Int64(index), total) }
+            StoreProgress.note(.salvage, UInt64(index), of: UInt64(numbers.count))
         }
         rows.settle()
     }

@@ -89,7 +89,7 @@ public struct FailoverConformanceCommands: ConformanceCommands {
 
     private static func any(_ random: inout SplitMix64, _ region: RegionID, _ epoch: UInt64?) -> FailoverCommand {
         let position = UInt64.random(in: 0...60, using: &random)
-        switch Int.random(in: 0..<20, using: &random) {
+        switch Int.random(in: 0..<21, using: &random) {
         case 0: return .heartbeat(region)
         case 1:
             return .observe(
@@ -132,6 +132,15 @@ public struct FailoverConformanceCommands: ConformanceCommands {
         case 17:
             let successor = regions[Int.random(in: 0..<regions.count, using: &random)]
             return .replacePrimary(region, with: successor, force: Bool.random(using: &random), ifEpoch: epoch)
+        case 18:
+            let intent = Removal.Intent(
+                Removal.Action.allCases[Int(position) % Removal.Action.allCases.count],
+                region,
+                queue: UInt32.random(in: 1...4, using: &random),
+                positions: position...(position + 5),
+                cause: LeadCause(by: "conformance")
+            )
+            return .remove(RemovalStep(intent, [position...position, (position + 3)...(position + 5)]))
         default:
             let first = UInt64.random(in: 1...200, using: &random)
             // Sometimes use different writes with the same identities.

@@ -65,7 +65,7 @@ struct EpochOption: ParsableArguments {
     var ifEpoch: UInt64?
 }
 
-/// The reason for a change of the acting primary.
+/// The reason for a change of the acting primary, or for a removal of entries.
 struct ReasonOption: ParsableArguments {
     @Option(help: "The reason, which the history records; at most \(LeadCause.bytesMax) bytes.")
     var reason: String?

@@ -52,7 +52,7 @@ extension HoldfastError {
         case .full where field == "fileSize" || !FileSystem.exists(path + "/data.mdb"): nil
         case .needsResync where (try? StoreLocation(path).openReader().superblock().hasWAL) == true:
             "holdfast replication status \(store)"
-        case .needsResync: region.map { "holdfast region clear-resync \(store) \($0)" }
+        case .needsResync: region.map { "holdfast region clear-resync \(store) --region \($0)" }
         case .full, .replayPending, .positionOutOfRange: "holdfast queues \(store)"
         // This command waits until the process that has the store open has stopped.
         case .inUse where Advice.isChangingVerb: Advice.typed(without: "--wait") + " --wait 1h"
@@ -105,7 +105,9 @@ extension HoldfastError {
 enum Advice {
     /// Whether the verb on the command line gives its changes to a service that has the store open.
     fileprivate static var isChangingVerb: Bool {
-        ["append", "ack", "drain", "replay", "region", "dlq", "clock"].contains(HoldfastTool.verb)
+        ["append", "ack", "drain", "drop", "park", "move", "replay", "region", "dlq", "clock"].contains(
+            HoldfastTool.verb
+        )
     }
 
     /// The command line as it was typed, without an option and its value.

@@ -136,6 +136,9 @@ extension HoldfastTool {
             tell(interrupted.failure)
             System.end(bySignal: interrupted.signal)
         case is ClosedPipe: exit(withError: ExitCode.success)
+        case _ where exitCode(for: error) == .success && message(for: error).hasPrefix("OVERVIEW: "):
+            try? Output().print([wrappingUsage(message(for: error))])
+            exit(withError: ExitCode.success)
         case _ where error is ExitCode || exitCode(for: error) == .success: exit(withError: error)
         default:
             let failure = failure(for: error)
@@ -154,7 +157,7 @@ extension HoldfastTool {
         default:
             let said = message(for: error)
             // The parser's own text says what is wrong. Outside JSON, add the usage and the help command.
-            let text = wantsJSON ? said : String(fullMessage(for: error).trimmingPrefix("Error: "))
+            let text = wantsJSON ? said : wrappingUsage(String(fullMessage(for: error).trimmingPrefix("Error: ")))
             let valid = Advice.valid(said).map { ". \($0)" } ?? ""
             return Failure(
                 exitCode(for: error) == .validationFailure ? .usage : .other,
@@ -163,11 +166,29 @@ extension HoldfastTool {
         }
     }
 
+    /// Breaks the synopsis in a text of the parser between options, because the parser leaves it on one line.
+    private static func wrappingUsage(_ text: String) -> String {
+        text.split(separator: "\n", omittingEmptySubsequences: false).flatMap { line -> [String] in
+            guard line.hasPrefix("USAGE: ") || line.hasPrefix("Usage: ") else { return [String(line)] }
+            // A no-break space keeps each option with its value.
+            let joined = String(line).replacing(" <", with: "\u{A0}<")
+            let lines = wrapped(joined, to: (Output.terminalColumns ?? 80) - 7)
+            return (lines.prefix(1) + lines.dropFirst().map { "       " + $0 }).map {
+                $0.replacing("\u{A0}", with: " ")
+            }
+        }.joined(separator: "\n")
+    }
+
     private static func tell(_ failure: Failure) {
         if wantsJSON {
             talk(failure.line)
         } else {
-            talk("holdfast: \(printable(failure.message, keepingLines: true))")
+            let width = File.standardError.terminalSize.flatMap { $0.columns > 0 ? $0.columns : nil }
+            let text = "holdfast: \(printable(failure.message, keepingLines: true))"
+            talk(
+                text.split(separator: "\n", omittingEmptySubsequences: false).flatMap { wrapped(String($0), to: width) }
+                    .joined(separator: "\n")
+            )
             if let next = failure.next { talk("  \(printable(next))") }
         }
     }

@@ -59,6 +59,8 @@ extension JSON: FieldValue {}
 struct Field {
     /// The member's name; nil for a field that only tables have.
     private(set) var name: String?
+    /// The same, also if JSON leaves the field out.
+    private(set) var label: String?
     let json: JSON
     /// The table's column, or the title of a line; nil for a field that only JSON has.
     private(set) var column: Column?
@@ -68,7 +70,7 @@ struct Field {
     ///
     /// `text`: The value's text in a table.
     init<Value: FieldValue>(_ name: String, _ value: Value, as title: String? = nil, _ text: String? = nil) {
-        (self.name, json, self.text) = (name, value.json, text ?? value.text)
+        (self.name, label, json, self.text) = (name, name, value.json, text ?? value.text)
         column = Column(title: title ?? name, isNumber: Value.isNumber)
     }
 
@@ -120,6 +122,13 @@ struct Field {
         return field
     }
 
+    /// The same field, which a terminal leaves out if it is too narrow; those with the lowest `rank` go first.
+    func optional(rank: Int) -> Field {
+        var field = self
+        field.column?.rank = rank
+        return field
+    }
+
     /// The same field, left out everywhere unless `isWanted`.
     func only(if isWanted: Bool) -> Field { inJSON(if: isWanted).inTable(if: isWanted) }
 }
@@ -140,12 +149,24 @@ extension Format {
             for field in fields {
                 guard let title = field.column?.title else { continue }
                 let space = String(repeating: " ", count: width - title.count + 2)
-                try output.line(style.bold(title) + space + printable(field.text))
+                let lines = wrapped(printable(field.text), to: Output.terminalColumns.map { $0 - width - 2 })
+                try output.line(
+                    style.bold(title) + space + lines.joined(separator: "\n" + String(repeating: " ", count: width + 2))
+                )
             }
+        } else if self == .csv {
+            try output.print([CSV.header(fields), CSV.line(fields)])
         } else {
             try output.line(json)
         }
         try output.flush()
+    }
+
+    /// Prints a short list.
+    func print(rows: [[Field]]) throws {
+        let printer = ListPrinter(self)
+        for row in rows { try printer.row(row) }
+        try printer.end(empty: "")
     }
 
     /// Prints what a verb would do, and the command that applies it.
@@ -154,7 +175,10 @@ extension Format {
         try print([Field("plan", JSON.object(members.members), plan)] + members.map { $0.inJSON(if: false) })
         let line = printable("Nothing was changed. To apply this plan, run: \(next)")
         if self == .table {
-            try Output().print([line])
+            let fits = columnCount(line) <= Output.terminalColumns ?? .max
+            try Output().print(
+                fits ? [line] : ["Nothing was changed. To apply this plan, run:", "  " + printable(next)]
+            )
         } else if HoldfastTool.takesText {
             talk("holdfast: \(line)")
         }

@@ -4,15 +4,24 @@ import Platform
 import TextFormats
 
 enum Format: String, CaseIterable, ExpressibleByArgument, Sendable {
+    case table, json, jsonl, csv
+
+    var isJSON: Bool { self == .json || self == .jsonl }
+}
+
+/// The formats of a subcommand whose output would lose information as CSV.
+enum StreamFormat: String, CaseIterable, ExpressibleByArgument, Sendable {
     case table, json, jsonl
+
+    var format: Format { Format(rawValue: rawValue) ?? .jsonl }
 }
 
 /// The option that every verb with a result has.
 struct FormatOption: ParsableArguments {
     @Option(
         help: """
-            table, json or jsonl. Default: a table on a terminal, otherwise JSON with one line for each item of a \
-            list. With json and jsonl, errors are JSON on standard error.
+            Default: a table on a terminal, otherwise JSON with one line for each item of a list. With json and \
+            jsonl, errors are JSON on standard error.
             """
     )
     var format: Format?
@@ -31,6 +40,9 @@ extension File {
 /// Standard output, buffered.
 final class Output {
     static var isTerminal: Bool { File.standardOutput.isTerminal }
+
+    /// The width of the terminal; nil if the output is none, or does not say its size.
+    static let terminalColumns = File.standardOutput.terminalSize.flatMap { $0.columns > 0 ? $0.columns : nil }
 
     private let file = File.standardOutput
     private var buffer: [UInt8] = []
@@ -64,6 +76,7 @@ final class Output {
     func flush() throws {
         guard !buffer.isEmpty else { return }
         defer { buffer.removeAll(keepingCapacity: true) }
+        if Self.terminalColumns != nil { PassProgress.erase() }
         do throws(SystemError) {
             var written = 0
             while written < buffer.count {
@@ -99,6 +112,7 @@ final class Output {
 }
 
 func talk(_ text: String) {
+    PassProgress.erase()
     // An error here cannot be reported anywhere.
     try? File.standardError.write(Array((text + "\n").utf8))
 }

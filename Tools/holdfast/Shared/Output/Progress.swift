@@ -1,4 +1,5 @@
 import Platform
+import StoreTools
 
 /// A progress line on standard error, shown only on a terminal and after the first second.
 struct Progress {
@@ -6,14 +7,18 @@ struct Progress {
     private var total: Int64?
     private let isWanted = File.standardError.isTerminal
     private let started = System.monotonicNanoseconds
-    private var printed: UInt64 = 0
+    private let commandStarted: UInt64
+    /// When the line was last drawn; 0 while it is not on the screen.
+    private(set) var printed: UInt64
 
     private static let second: UInt64 = 1_000_000_000
 
     /// Starts the measurement; `total` is the final value of `done`, nil where it is unknown.
-    init(_ unit: String, total: Int64? = nil) {
-        self.unit = unit
-        self.total = total
+    ///
+    /// `commandStarted`, `printed`: Set if this line takes the place of that of an earlier pass.
+    init(_ unit: String, total: Int64? = nil, commandStarted: UInt64? = nil, printed: UInt64 = 0) {
+        (self.unit, self.total, self.printed) = (unit, total, printed)
+        self.commandStarted = commandStarted ?? started
     }
 
     /// Reports that `count` units are finished, and `done` of the total.
@@ -25,7 +30,7 @@ struct Progress {
     mutating func noteStep(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
         guard isWanted else { return }
         let now = System.monotonicNanoseconds
-        guard now - started > Self.second, now - max(started, printed) > Self.second / 5 else { return }
+        guard now - commandStarted > Self.second, now - max(started, printed) > Self.second / 10 else { return }
         printed = now
         total = newTotal ?? total
         let seconds = Double(now - started) / Double(Self.second)
@@ -37,12 +42,53 @@ struct Progress {
         drawProgress(text)
     }
 
-    func end() {
+    mutating func end() {
         if printed > 0 { drawProgress("") }
+        printed = 0
     }
 }
 
 /// Replaces the progress line on standard error.
 func drawProgress(_ text: String) {
     try? File.standardError.write(Array(("\r\u{1B}[K" + text).utf8))
+}
+
+/// Shows the progress that ``StoreProgress`` reports, for whichever subcommand runs.
+enum PassProgress {
+    private struct State {
+        var pass: StoreProgress.Pass
+        var progress: Progress
+        var done: UInt64 = 0
+        var total: UInt64?
+    }
+
+    private static let state = Lock<State?>(nil)
+    private static let started = System.monotonicNanoseconds
+
+    /// Runs `body`, and shows the progress of its passes on a terminal.
+    static func showing(_ body: () async throws -> Void) async rethrows {
+        _ = started
+        defer { erase() }
+        try await StoreProgress.$observer.withValue({ note($0, $1, of: $2) }, operation: body)
+    }
+
+    private static func note(_ pass: StoreProgress.Pass, _ done: UInt64, of total: UInt64?) {
+        state.withLock { state in
+            if state?.pass != pass || done < state?.done ?? 0 {
+                let drawnAt = state?.progress.printed ?? 0
+                state = State(pass: pass, progress: Progress(pass.rawValue, commandStarted: started, printed: drawnAt))
+            }
+            state?.done = done
+            state?.total = total
+            state?.progress.noteStep(done, done: Int64(clamping: done), of: total.map { Int64(clamping: $0) })
+        }
+    }
+
+    /// Erases the line, so that other output can follow.
+    static func erase() { state.withLock { $0?.progress.end() } }
+
+    /// How far a copy has got, for the report after a signal; nil during other passes.
+    static var copiedPercent: UInt64? {
+        state.withLock { $0.flatMap { $0.pass == .copy ? $0.done * 100 / max(1, $0.total ?? 1) : nil } }
+    }
 }

@@ -53,3 +53,19 @@ private func columnCount(_ scalar: Unicode.Scalar) -> Int {
     default: return 1
     }
 }
+
+/// Breaks text at spaces into lines of at most `width` columns, where that is possible.
+///
+/// A command stays on one line, so that it can be copied.
+func wrapped(_ text: String, to width: Int?) -> [String] {
+    guard let width, columnCount(text) > width, !text.hasPrefix("holdfast ") else { return [text] }
+    var lines: [String] = []
+    for word in text.split(separator: " ", omittingEmptySubsequences: false).map(String.init) {
+        if let last = lines.last, columnCount(last) + 1 + columnCount(word) <= width {
+            lines[lines.count - 1] += " " + word
+        } else {
+            lines.append(word)
+        }
+    }
+    return lines
+}

@@ -6,6 +6,8 @@ struct Column {
     var title: String
     /// Whether the cells are numbers, which are aligned to the right.
     var isNumber = false
+    /// Set for a column that a narrow terminal may leave out; see ``Field/optional(rank:)``.
+    var rank: Int?
     /// Colours a cell; gets its text, and the same text with padding.
     var paint: (@Sendable (Style, _ cell: String, _ padded: String) -> String)?
 }
@@ -21,9 +23,15 @@ final class ListPrinter {
     /// The rows from which the widths are computed; nil once the widths are known.
     private var waiting: [[String]]? = []
     private var widths: [Int] = []
+    /// The indices of the columns that are printed.
+    private var shown: [Int] = []
+    /// Whether the terminal is so narrow that each row is printed with one line per column.
+    private var isExpanded = false
     private(set) var count = 0
 
     private static let rowsMeasured = 256
+    /// The least width to which the last column is wrapped.
+    private static let wrappedWidthMin = 22
 
     init(_ format: Format, to output: Output = Output(), style: Style = Style()) {
         self.style = style
@@ -42,6 +50,10 @@ final class ListPrinter {
             output.text(count == 1 ? "[" : ",\n")
             output.text(json().line)
             if count % 64 == 0 { try output.flush() }
+        case .csv:
+            let cells = cells()
+            if count == 1 { try output.line(CSV.header(cells)) }
+            try output.line(CSV.line(cells))
         case .table:
             let cells = cells()
             if columns.isEmpty { columns = cells.compactMap(\.column) }
@@ -61,11 +73,15 @@ final class ListPrinter {
     /// Prints the remaining rows; `empty` is printed for a table without rows, and `notes` below a table.
     func end(empty: String, notes: [String] = []) throws {
         switch format {
-        case .jsonl: break
+        case .jsonl, .csv: break
         case .json: try output.line(count == 0 ? "[]" : "]")
         case .table:
             if count == 0 { talk(empty) } else { try measure() }
-            for note in notes { try output.line(printable(note)) }
+            let hidden = columns.indices.filter { !shown.contains($0) }.map { columns[$0].title }
+            let more = hidden.isEmpty ? [] : ["Not shown at this width: \(hidden.text). --format csv has all columns."]
+            for note in notes + more {
+                for line in wrapped(printable(note), to: Output.terminalColumns) { try output.line(line) }
+            }
         }
         try output.flush()
     }
@@ -77,20 +93,51 @@ final class ListPrinter {
         for row in rows {
             for (index, cell) in row.enumerated() { widths[index] = max(widths[index], min(60, columnCount(cell))) }
         }
-        try line(columns.map(\.title), isTitle: true)
+        fit()
+        if !isExpanded { try line(columns.map(\.title), isTitle: true) }
         for row in rows { try line(row) }
     }
 
+    /// Fits the table to the terminal: wraps its last column, then leaves out optional ones, and at last expands the rows.
+    private func fit() {
+        shown = Array(columns.indices)
+        guard let available = Output.terminalColumns, let last = shown.last else { return }
+        var optional = shown.filter { columns[$0].rank != nil }.sorted { columns[$0].rank ?? 0 > columns[$1].rank ?? 0 }
+        while true {
+            let end = shown.last ?? last
+            let left = available - shown.dropLast().reduce(0) { $0 + widths[$1] + 2 }
+            if left >= widths[end] || left >= Self.wrappedWidthMin && !columns[end].isNumber {
+                widths[end] = columns[end].isNumber ? widths[end] : left
+                return
+            }
+            guard let next = optional.popLast() else { break }
+            shown.removeAll { $0 == next }
+        }
+        (shown, isExpanded) = (Array(columns.indices), true)
+    }
+
     private func line(_ cells: [String], isTitle: Bool = false) throws {
+        guard !isExpanded else { return try expand(cells) }
         var line = ""
-        for (index, cell) in cells.enumerated() {
+        for index in shown {
+            let (cell, column, isLast) = (cells[index], columns[index], index == shown.last)
             let padding = String(repeating: " ", count: max(0, widths[index] - columnCount(cell)))
-            if index > 0 { line += "  " }
-            let padded = columns[index].isNumber ? padding + cell : index == cells.count - 1 ? cell : cell + padding
-            line += isTitle ? padded : columns[index].paint?(style, cell, padded) ?? padded
+            if index != shown.first { line += "  " }
+            var padded = column.isNumber ? padding + cell : isLast ? cell : cell + padding
+            if isLast, !column.isNumber, let available = Output.terminalColumns {
+                let indent = String(repeating: " ", count: available - widths[index])
+                padded = wrapped(cell, to: widths[index]).joined(separator: "\n" + indent)
+            }
+            line += isTitle ? padded : column.paint?(style, cell, padded) ?? padded
         }
         while line.last == " " { line.removeLast() }
         try output.line(isTitle ? style.bold(line) : line)
+    }
+
+    private func expand(_ cells: [String]) throws {
+        try output.flush()
+        try Format.table.print(zip(columns, cells).map { Field(text: $0.title, $1) })
+        try output.line("")
     }
 }
 
@@ -100,6 +147,14 @@ extension ClosedRange<UInt64> {
 
     /// Positions, as text for a user.
     var text: String { lowerBound == upperBound ? "\(lowerBound)" : "\(lowerBound)-\(upperBound)" }
+}
+
+extension [ClosedRange<UInt64>] {
+    /// Adds a position after all others.
+    mutating func extend(by position: UInt64) {
+        guard let last, last.upperBound + 1 == position else { return append(position...position) }
+        self[count - 1] = last.lowerBound...position
+    }
 }
 
 /// Ranges of positions as text for a user, at most `most` of them.

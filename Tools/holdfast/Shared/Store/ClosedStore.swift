@@ -1,8 +1,9 @@
 import Holdfast
 import Platform
 import StoreTools
+import TextFormats
 
-/// A store that no process can open for writing while this value exists.
+/// A store whose content does not change for its reader while this value exists.
 struct ClosedStore {
     let reader: StoreReader
     private let lock: DirectoryLock?
@@ -18,6 +19,21 @@ struct ClosedStore {
         reader = try StoreReader.open(path)
         lock = try Self.lock(path, otherwise: otherwise)
     }
+
+    /// Does the same for a closed store, and holds one commit of a store or replica that is in use.
+    init(snapshotOf given: String) throws {
+        let place = StoreLocation(given)
+        guard (try? place.owner()) != nil else {
+            try self.init(place.store, otherwise: ", or run the command again.")
+            return
+        }
+        if let staleness = place.updateFiles(within: 5000) {
+            talk("holdfast: '\(printable(given))' may lack writes: \(staleness.reason)")
+        }
+        self.init(try StoreReader.open(place.store, by: .transaction))
+    }
+
+    private init(_ reader: StoreReader) { (self.reader, lock) = (reader, nil) }
 
     /// Keeps writers out of the store at `path` while the returned lock exists; nil where no process can write the
     /// store.

@@ -1,0 +1,136 @@
+private import Bytes
+internal import RegionFailover
+
+/// The writes that have left one queue without being delivered: a row `departures/N` of the superblock.
+///
+/// The table `lost` has only positions, and no row for entries that were drained or queued again. This log adds the
+/// identities, and those positions. Deliveries are not logged, so they cost nothing: a write that has left the queue and
+/// is not in the log was delivered. That conclusion needs a complete log, which a reader verifies by comparing the
+/// counts with the region's counters. Earlier releases ignore the row, and so leave it incomplete.
+package struct DepartureLog: Sendable, Hashable {
+    package enum Reason: UInt8, Sendable {
+        /// The run is the union of several, and can also cover delivered writes.
+        case uncertain = 0
+        case dropped, expired, discarded, deleted, drained, moved, retried
+
+        /// The most runs after one with this reason was added.
+        ///
+        /// A service can drop or drain entries in every transaction, each of which writes the whole row.
+        fileprivate var runsMax: Int { [.dropped, .expired, .drained].contains(self) ? 256 : DepartureLog.runsMax }
+    }
+
+    /// One incarnation of an origin.
+    private struct Source: Hashable {
+        var origin: RegionID
+        var incarnation: UInt64
+    }
+
+    /// Consecutive sequences of a source, or consecutive positions if `source` is nil.
+    private struct Run: Hashable {
+        var source: Source?
+        var numbers: ClosedRange<UInt64>
+        var reason: Reason
+    }
+
+    package static let keyPrefix = Key.text("departures/")
+    private static let runsMax = 2048
+
+    /// The runs, oldest first.
+    private var runs: [Run] = []
+    /// The number of logged identities, which equals the counters `drained` and `dropped` in a complete log.
+    package private(set) var identityCount: UInt64 = 0
+    /// The number of logged positions, which equals the counters `drained` and `retried` in a complete log.
+    package private(set) var positionCount: UInt64 = 0
+
+    package init() {}
+
+    package static func key(queue: UInt32) -> [UInt8] { keyPrefix + "\(queue)".utf8 }
+
+    /// The queue that a key of the superblock names; nil for the key of another row.
+    static func queue(of key: [UInt8]) -> UInt32? {
+        key.starts(with: keyPrefix) ? UInt32(String(decoding: key.dropFirst(keyPrefix.count), as: UTF8.self)) : nil
+    }
+
+    package func reason(of identity: WriteIdentity) -> Reason? {
+        reason(identity.sequence, Source(origin: identity.origin, incarnation: identity.incarnation))
+    }
+
+    package func reason(at position: UInt64) -> Reason? { reason(position, nil) }
+
+    private func reason(_ number: UInt64, _ source: Source?) -> Reason? {
+        runs.last { $0.source == source && $0.numbers.contains(number) }?.reason
+    }
+
+    package mutating func add(_ identity: WriteIdentity, _ reason: Reason) {
+        let source = Source(origin: identity.origin, incarnation: identity.incarnation)
+        identityCount &+= 1
+        add(Run(source: source, numbers: identity.sequence...identity.sequence, reason: reason))
+    }
+
+    package mutating func add(positions: ClosedRange<UInt64>, _ reason: Reason) {
+        positionCount &+= positions.upperBound - positions.lowerBound &+ 1
+        add(Run(source: nil, numbers: positions, reason: reason))
+    }
+
+    private mutating func add(_ run: Run) {
+        if let last = runs.lastIndex(where: { $0.source == run.source }), runs[last].reason == run.reason,
+            runs[last].numbers.upperBound < .max, runs[last].numbers.upperBound + 1 == run.numbers.lowerBound
+        {
+            runs[last].numbers = runs[last].numbers.lowerBound...run.numbers.upperBound
+            return
+        }
+        runs.append(run)
+        if runs.count > run.reason.runsMax { shrink(to: run.reason.runsMax) }
+    }
+
+    /// Replaces the older runs of each source by their union, which loses precision but not completeness.
+    private mutating func shrink(to countMax: Int) {
+        var unions: [Run] = []
+        for run in runs.dropLast(countMax / 2) {
+            guard let index = unions.firstIndex(where: { $0.source == run.source }) else {
+                unions.append(run)
+                continue
+            }
+            let (one, other) = (unions[index].numbers, run.numbers)
+            unions[index].numbers = min(one.lowerBound, other.lowerBound)...max(one.upperBound, other.upperBound)
+            unions[index].reason = .uncertain
+        }
+        // If there are too many sources, forget the oldest. The counts then show that the log is incomplete.
+        for run in unions.dropLast(countMax / 4) {
+            if run.source == nil { positionCount &-= 1 } else { identityCount &-= 1 }
+        }
+        runs = Array(unions.suffix(countMax / 4) + runs.suffix(countMax / 2))
+    }
+
+    package func encoded() -> [UInt8] {
+        var bytes: [UInt8] = []
+        bytes.append(bigEndian: identityCount)
+        bytes.append(bigEndian: positionCount)
+        for run in runs {
+            bytes.append(run.reason.rawValue)
+            bytes.append(range: run.numbers)
+            bytes.append(run.source == nil ? 0 : 1)
+            guard let source = run.source else { continue }
+            bytes.append(region: source.origin)
+            bytes.append(bigEndian: source.incarnation)
+        }
+        return bytes
+    }
+
+    package init(decoding fields: Span<UInt8>) throws(FormatError) {
+        var reader = ByteReader(fields)
+        identityCount = try reader.number(UInt64.self, "identities")
+        positionCount = try reader.number(UInt64.self, "positions")
+        while reader.remaining > 0 {
+            guard runs.count < Self.runsMax, let reason = Reason(rawValue: try reader.byte("reason")) else {
+                throw FormatError("the log of departures has too many runs, or an unknown reason")
+            }
+            var run = Run(source: nil, numbers: try reader.range(), reason: reason)
+            if try reader.flag("identities") {
+                let origin = try reader.region("origin")
+                run.source = Source(origin: origin, incarnation: try reader.number(UInt64.self, "incarnation"))
+            }
+            runs.append(run)
+        }
+    }
+}

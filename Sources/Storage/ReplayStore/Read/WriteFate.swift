@@ -1,0 +1,101 @@
+package import RegionFailover
+package import ReplayFormat
+
+/// What has become of a write that is not in its queue.
+package enum WriteFate: String, Sendable {
+    /// The region has acknowledged it.
+    case delivered
+    case deadLetter
+    /// It was a dead letter, and was queued again at a new position.
+    case retried
+    case dropped, expired, discarded, deleted, damaged, missing, drained, moved
+    /// The queue has never accepted it.
+    case neverQueued
+    /// It is older than the identities that the queue remembers.
+    case forgotten
+    /// It has left the queue, and the store cannot tell whether it was delivered.
+    case uncertain
+
+    fileprivate init(_ reason: DepartureLog.Reason) { self = Self(rawValue: String(describing: reason)) ?? .uncertain }
+}
+
+extension StoreView {
+    /// The fate of the entry at a position for which the queue has no entry, and the row of `lost` that records it.
+    package func fate(at position: UInt64, of region: RegionID, _ row: RegionRow) throws(HoldfastError)
+        -> (fate: WriteFate, lost: LostRow?)
+    {
+        guard position < row.nextPosition else { return (.neverQueued, nil) }
+        if try self.row(Key.number(position), in: .dead(row.number)) != nil { return (.deadLetter, nil) }
+        let log = keptChanges().departures[row.number] ?? DepartureLog()
+        let logged = log.reason(at: position).map(WriteFate.init)
+        let rows = try lostRows(at: position, of: region, row)
+        // A range that a limit has dropped also spans the gaps in it, so the rows of those come first.
+        if let lost = rows.first(where: { $0.row.reason == .discarded }) ?? rows.first(where: \.row.isRemoval) {
+            // A parked entry that is no dead letter any more, and was not discarded, has been queued again.
+            return lost.row.reason == .parked
+                ? (.retried, nil) : (WriteFate(rawValue: lost.row.reason.name) ?? .uncertain, lost.row)
+        }
+        if let logged, logged != .uncertain { return (logged, nil) }
+        if let lost = rows.last {
+            // A recovery can record entries as missing without knowing their positions.
+            let isVague = lost.row.reason == .missing && lost.row.entries <= lost.place.last - lost.place.first
+            return isVague ? (.uncertain, nil) : (WriteFate(rawValue: lost.row.reason.name) ?? .uncertain, lost.row)
+        }
+        let isComplete = log.positionCount == row.counters.drained &+ row.counters.retried
+        return (isComplete && logged == nil ? .delivered : .uncertain, nil)
+    }
+
+    /// The fate of a write that is neither queued nor a dead letter.
+    package func fate(of identity: WriteIdentity, _ row: RegionRow) throws(HoldfastError) -> WriteFate {
+        let log = keptChanges().departures[row.number] ?? DepartureLog()
+        let logged = log.reason(of: identity).map(WriteFate.init)
+        if let logged, logged != .uncertain { return logged }
+        let seen = try seen(identity.origin, in: row)
+        let number = SeenRanges.Number(identity)
+        guard seen.contains(number) else { return seen.isForgotten(number) ? .forgotten : .neverQueued }
+        // The identities in a damaged block are unknown.
+        let isComplete = log.identityCount == row.counters.drained &+ row.counters.dropped && row.counters.lost == 0
+        return isComplete && logged == nil ? .delivered : .uncertain
+    }
+
+    /// The incarnations of an origin from which a queue remembers a write with `sequence`.
+    package func incarnations(of origin: RegionID, with sequence: UInt64, _ row: RegionRow) throws(HoldfastError)
+        -> [UInt64]
+    {
+        var found: [UInt64] = []
+        try seen(origin, in: row).forEachRange { if ($1...$2).contains(sequence) { found.append($0) } }
+        return found
+    }
+
+    private func seen(_ origin: RegionID, in row: RegionRow) throws(HoldfastError) -> SeenRanges {
+        let table = Table.seen(row.number)
+        let floor = try self.row(Key.seenFloor(origin), in: table).map { (fields) throws(HoldfastError) in
+            try format("A row of '\(table.name)'") { () throws(FormatError) in try SeenRow.floor(decoding: fields.span)
+            }
+        }
+        var seen = SeenRanges(floor: floor.map { SeenRanges.Number(incarnation: $0.0, sequence: $0.1) })
+        try scan(table, from: Key.seenRange(origin, incarnation: 0, first: 0)) { (key, value) throws(HoldfastError) in
+            let range = try format("A row of '\(table.name)'") { () throws(FormatError) in
+                try SeenRow.range(key, value, in: table)
+            }
+            guard let range, range.origin == origin else { return false }
+            seen.load(incarnation: range.incarnation, first: range.first, last: range.last)
+            return true
+        }
+        return seen
+    }
+
+    private func lostRows(at position: UInt64, of region: RegionID, _ row: RegionRow) throws(HoldfastError)
+        -> [(place: LostKey, row: LostRow)]
+    {
+        let prefix = Key.lostPrefix(region, queue: row.number)
+        var rows: [(LostKey, LostRow)] = []
+        try scan(.lost, from: prefix) { (key, value) throws(HoldfastError) in
+            guard key.starts(with: prefix) else { return false }
+            let (place, lost) = try format("A row of 'lost'") { () throws(FormatError) in try LostRow.read(key, value) }
+            if (place.first...place.last).contains(position) { rows.append((place, lost)) }
+            return place.first <= position
+        }
+        return rows
+    }
+}

@@ -1,0 +1,59 @@
+internal import RegionFailover
+internal import ReplayFormat
+
+// Keeps the ``DepartureLog`` of each queue.
+
+extension StoreTransaction {
+    /// Changes the log of a queue; its row is written once, when the transaction ends.
+    mutating func logDepartures(from queue: QueueState, _ body: (inout DepartureLog) -> Void) {
+        body(&core.changesKept.departures[queue.row.number, default: DepartureLog()])
+        queue.hasNewDepartures = true
+        change(queue)
+    }
+
+    /// Logs the entries of a block at `positions`, unless they were delivered or are dead letters now.
+    mutating func log(
+        _ positions: ClosedRange<UInt64>,
+        of block: VerifiedBlock,
+        _ queue: QueueState,
+        as departure: Departure
+    ) {
+        guard case .undelivered(let reason) = departure else { return }
+        let first = block.header.firstPosition
+        // A block that cannot be decoded must not stop the queue. The log is incomplete then, which readers detect.
+        let known = queue.headEntries.flatMap { $0.firstPosition == first ? $0.columns : nil }
+        guard let entries = known ?? (try? block.columns(core.codec)) else { return }
+        logDepartures(from: queue) { log in
+            for position in positions { log.add(entries.identity(Int(position - first)), reason) }
+            if reason == .drained || reason == .moved { log.add(positions: positions, reason) }
+        }
+    }
+
+    /// Does the same for all entries of a queue.
+    mutating func logAll(of queue: QueueState, as departure: Departure) throws(HoldfastError) {
+        // The reset of a write-ahead log discards queues of any length, and must not wait until they are read.
+        guard case .undelivered = departure, !core.superblock.hasWAL else { return }
+        var next: UInt64? = 0
+        while let start = next.take() {
+            var found: VerifiedBlock?
+            try forEachBlock(of: queue.row.number, from: start) { (stored) throws(HoldfastError) in
+                found = try? stored.verified()
+                return found.map { $0.header.lastPosition < max(start, queue.row.headPosition) } ?? true
+            }
+            guard let block = found, block.header.lastPosition >= max(start, queue.row.headPosition) else { return }
+            let header = block.header
+            log(
+                max(header.firstPosition, queue.row.headPosition)...header.lastPosition,
+                of: block,
+                queue,
+                as: departure
+            )
+            next = header.lastPosition + 1
+        }
+    }
+
+    mutating func storeDepartures(of queue: QueueState) throws(HoldfastError) {
+        guard let log = core.changesKept.departures[queue.row.number] else { return }
+        try put(log.encoded(), key: DepartureLog.key(queue: queue.row.number), in: .superblock)
+    }
+}

@@ -1,0 +1,77 @@
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+/// Finds writes that are queued twice or not recorded as accepted, in memory that does not grow with the queue.
+///
+/// It keeps runs of consecutive sequences. Beyond a limit it forgets the lowest runs of an origin, as the store itself
+/// does, so a write that repeats one of those is not found.
+struct QueuedIdentities {
+    typealias Number = SeenRanges.Number
+
+    /// The findings for one origin, each with the first write that it applies to.
+    struct Origin {
+        private(set) var twice: Number?
+        private(set) var unrecorded: Number?
+        private let seen: SeenRanges
+        private var runs: [(first: Number, last: UInt64)] = []
+
+        fileprivate init(_ seen: SeenRanges) { self.seen = seen }
+
+        fileprivate mutating func add(_ number: Number) {
+            if unrecorded == nil, !seen.contains(number), !(seen.floor.map { number <= $0 } ?? false) {
+                unrecorded = number
+            }
+            if let last = runs.last, last.first.incarnation == number.incarnation, last.last < .max,
+                last.last + 1 == number.sequence
+            {
+                runs[runs.count - 1].last = number.sequence
+                return
+            }
+            runs.append((number, number.sequence))
+            if runs.count >= 2 * StoreLimits.seenRangesMax { merge() }
+        }
+
+        fileprivate mutating func merge() {
+            var merged: [(first: Number, last: UInt64)] = []
+            for run in runs.sorted(by: { $0.first < $1.first }) {
+                guard let last = merged.last, last.first.incarnation == run.first.incarnation,
+                    last.last == .max || last.last + 1 >= run.first.sequence
+                else {
+                    merged.append(run)
+                    continue
+                }
+                if last.last >= run.first.sequence { twice = twice ?? run.first }
+                merged[merged.count - 1].last = max(last.last, run.last)
+            }
+            runs = merged.suffix(StoreLimits.seenRangesMax)
+        }
+    }
+
+    private let seen: [RegionID: SeenRanges]
+    private var origins: [(name: RegionID, state: Origin)] = []
+    private var indices: [RegionID: Int] = [:]
+    /// The index of the last origin, which saves a lookup for most entries.
+    private var current = 0
+
+    /// `seen`: The identities that the queue has recorded, by origin.
+    init(_ seen: [RegionID: SeenRanges]) { self.seen = seen }
+
+    mutating func add(_ identity: WriteIdentity) {
+        let name = identity.origin
+        if origins.isEmpty || origins[current].name != name {
+            current = indices[name] ?? origins.count
+            if current == origins.count {
+                indices[name] = current
+                origins.append((name, Origin(seen[name] ?? SeenRanges(floor: nil))))
+            }
+        }
+        origins[current].state.add(Number(identity))
+    }
+
+    var results: [(name: RegionID, state: Origin)] {
+        var results = origins
+        for index in results.indices { results[index].state.merge() }
+        return results
+    }
+}

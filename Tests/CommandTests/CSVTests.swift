@@ -1,0 +1,41 @@
+import Foundation
+import HoldfastTesting
+import TestSupport
+import Testing
+
+@Suite("Tables as CSV", .throttled) struct CSVTests {
+    @Test("a key or value stays one cell, and a spreadsheet takes it for text") func text() throws {
+        let store = try ToolStore()
+        let cells = [
+            ("=1+1", "'=1+1"), ("@SUM(A1)", "'@SUM(A1)"), (" -2", "' -2"), ("007", "'007"),
+            ("2026-12-01", "'2026-12-01"),
+            ("TRUE", "'TRUE"), ("'x", "''x"), ("-", "'-"), ("\t=1", "\"'\t=1\""), ("a,\"b\"\nc", "\"a,\"\"b\"\"\nc\""),
+            ("größe:7", "größe:7"),
+        ]
+        let lines = try cells.map {
+            String(decoding: try JSONEncoder().encode(["key": $0.0, "value": $0.0]), as: UTF8.self)
+        }
+        try store.run("append", "--region", "eu", input: lines.joined(separator: "\n"))
+        let output = try store.run("records", "--values", "utf8", "--format", "csv").output
+        #expect(output.hasPrefix("region,position,origin,incarnation,sequence,kind,enqueued,key,value\neu,1,"))
+        for (_, cell) in cells { #expect(output.contains("Z,\(cell),\(cell)\n"), "\(cell)") }
+    }
+
+    @Test(
+        "every table has a header, and as many cells in each row",
+        arguments: [
+            "queues", "stats", "lost", "history", "dlq list", "info", "doctor", "region status", "region plan",
+            "region limits",
+        ]
+    )
+    func tables(verb: String) throws {
+        let store = try ToolStore()
+        try store.run("append", "--region", "eu", input: ToolStore.lines(1...900))
+        try store.run("park", "--region", "eu", "--position", "3", "--yes")
+        let lines = try store.run(verb, "--format", "csv").lines.map { $0.replacing(/"[^"]*"/, with: "") }
+        #expect(lines.count > 1 && Set(lines.map { $0.count { $0 == "," } }).count == 1, "\(lines)")
+        #expect(lines[0].contains(",") && !lines[0].hasPrefix("{"))
+        // Sizes are numbers of bytes, so that a spreadsheet can add them up.
+        if verb != "doctor" { #expect(!lines.joined().contains(/[0-9] KiB,/), "\(lines)") }
+    }
+}

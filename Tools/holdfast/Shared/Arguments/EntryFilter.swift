@@ -1,0 +1,123 @@
+import ArgumentParser
+import Holdfast
+import TextFormats
+
+/// The options that select entries or dead letters; an entry must match all that are given.
+struct EntryFilter: ParsableArguments {
+    @Option(
+        name: .customLong("position"),
+        help: ArgumentHelp("Only this position; can be repeated.", valueName: "position")
+    )
+    var positions: [UInt64] = []
+    @Option(help: ArgumentHelp("The first position.", valueName: "position"))
+    var from: UInt64?
+    @Option(help: ArgumentHelp("The last position.", valueName: "position"))
+    var to: UInt64?
+    @Option(
+        help: ArgumentHelp("Only entries appended at this time or later: \(TypedTime.help).", valueName: "time"),
+        transform: TypedTime.init
+    )
+    var since: TypedTime?
+    @Option(
+        help: ArgumentHelp("Only entries appended at this time or earlier, written like --since.", valueName: "time"),
+        transform: TypedTime.init
+    )
+    var until: TypedTime?
+    @Option(help: "Only writes of this origin.", completion: .regions, transform: regionArgument)
+    var origin: RegionID?
+    @Option(help: "Only writes with exactly this key.")
+    var key: String?
+    @Option(help: ArgumentHelp("Only keys that begin with this text.", valueName: "text"))
+    var keyPrefix: String?
+    @Option(help: "Only writes of this kind.")
+    var kind: Kind?
+
+    enum Kind: String, CaseIterable, ExpressibleByArgument { case put, delete }
+
+    func validate() throws {
+        if let from, let to, from > to { throw ValidationError("--from \(from) is greater than --to \(to).") }
+    }
+
+    /// Resolves the options against the store's time, and prints how `--since` and `--until` were understood.
+    func selection(at now: Timestamp) throws -> EntrySelection {
+        var selection = EntrySelection(positions: Set(positions), from: from, to: to, origin: origin, kind: kind)
+        (selection.key, selection.prefix) = (key.map { Array($0.utf8) }, keyPrefix.map { Array($0.utf8) })
+        if let since {
+            selection.since = since.before(now)
+            since.explain("--since", as: since.before(now))
+        }
+        if let until {
+            until.explain("--until", as: until.before(now))
+            // Times are printed to the second, so include all entries of that second.
+            selection.until = until.before(now).advanced(by: until.isWholeSecond ? 999 : 0)
+        }
+        if let first = selection.since, let last = selection.until, first > last {
+            throw ValidationError("--since, \(timeText(first)), is after --until, \(timeText(last)).")
+        }
+        return selection
+    }
+
+    /// Refuses a command line that would change everything by omission, or that has `--all` beside a filter.
+    func checkGiven(all: Bool, _ what: String) throws {
+        let options: [Any?] = [positions.first, from, to, since, until, origin, key, keyPrefix, kind]
+        let isGiven = options.contains { $0 != nil }
+        if all, isGiven { throw ValidationError("Give either --all or filters such as --position and --key.") }
+        guard all || isGiven else { throw ValidationError("Select \(what) with --position N, --key KEY or --all.") }
+        // An empty shell variable would select everything.
+        guard keyPrefix != "" else { throw ValidationError("--key-prefix is empty. To select all \(what), use --all.") }
+    }
+}
+
+/// The values of an ``EntryFilter``, which are much faster to read than options.
+struct EntrySelection: Equatable {
+    var positions: Set<UInt64> = []
+    var from: UInt64?
+    var to: UInt64?
+    var origin: RegionID?
+    var kind: EntryFilter.Kind?
+    var key: [UInt8]?
+    var prefix: [UInt8]?
+    var since: Timestamp?
+    var until: Timestamp?
+
+    var isAll: Bool { self == Self() }
+
+    /// The part of `first...last` in which entries can match.
+    func range(from first: UInt64, through last: UInt64) -> ClosedRange<UInt64>? {
+        let first = max(first, from ?? 0, positions.min() ?? 0)
+        let last = min(last, to ?? .max, positions.max() ?? .max)
+        return first <= last ? first...last : nil
+    }
+
+    func matches(_ position: UInt64, _ enqueuedAt: Timestamp, _ write: borrowing OutstandingWrite) -> Bool {
+        guard position >= from ?? 0, position <= to ?? .max, positions.isEmpty || positions.contains(position),
+            enqueuedAt >= since ?? enqueuedAt, enqueuedAt <= until ?? enqueuedAt
+        else { return false }
+        if let origin, write.origin != origin { return false }
+        if let kind, (write.kind == .put) != (kind == .put) { return false }
+        if let key, write.key != key { return false }
+        if let prefix, !write.key.starts(with: prefix) { return false }
+        return true
+    }
+
+    /// The selection as options of the command line; its times are absolute, so that it means the same later.
+    var words: String {
+        guard !isAll else { return "--all" }
+        func text(_ name: String, _ bytes: [UInt8]?) -> String? {
+            let text = bytes.map { String(decoding: $0, as: UTF8.self) }
+            // The parser would take a separate word with a dash for an option.
+            return text.map { "--\(name)\($0.hasPrefix("-") ? "=" : " ")\(shellQuoted($0))" }
+        }
+        let options: [String?] = [
+            from.map { "--from \($0)" }, to.map { "--to \($0)" }, since.map { "--since \($0.milliseconds)" },
+            until.map { "--until \($0.milliseconds)" }, origin.map { "--origin \($0)" }, text("key", key),
+            text("key-prefix", prefix), kind.map { "--kind \($0.rawValue)" },
+        ]
+        return (positions.sorted().map { "--position \($0)" } + options.compactMap(\.self)).joined(separator: " ")
+    }
+}
+
+/// Refuses a count of 0; `name` is the spelling of the option.
+func checkLimit(_ limit: (some BinaryInteger)?, _ name: String = "--limit") throws {
+    if let limit, limit < 1 { throw ValidationError("\(name) must be at least 1.") }
+}

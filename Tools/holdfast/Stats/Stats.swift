@@ -1,0 +1,58 @@
+import ArgumentParser
+import Holdfast
+import TextFormats
+
+struct Stats: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "stats",
+        abstract: "Show what fills the queues: by key prefix, origin, kind, size and age.",
+        discussion: """
+            It also lists the most frequent keys and the largest entries. Bytes are those of keys, values and clocks \
+            before compression; the compression ratio is that of the whole queues. Works while another process has \
+            the store open.
+
+            A key's prefix ends after its first colon or slash, or else before its first digit. With --key-prefix, \
+            the keys are grouped by what follows that text.
+
+            Beyond 32,768 different keys or prefixes, their counts can be lower bounds. A table marks those with >=, \
+            and the field 'error' says how many entries a count can lack.
+
+            Examples:
+              holdfast stats ./store --region eu-west-1
+              holdfast stats ./store --key-prefix user: --since 1h --limit 20
+            """
+    )
+
+    @OptionGroup var argument: StorePath
+    @OptionGroup var regions: RegionFilter
+    @OptionGroup(title: "Filters") var filter: EntryFilter
+    @Option(help: "The most prefixes, origins, keys and largest entries to list.")
+    var limit = 10
+    @OptionGroup var format: FormatOption
+
+    func validate() throws {
+        guard (1...1000).contains(limit) else { throw ValidationError("--limit must be 1 to 1000.") }
+    }
+
+    func run() throws {
+        var scan = try QueueScan(try argument.openReader(), argument.store)
+        let selection = try filter.selection(at: scan.now)
+        var statistics = EntryStatistics(now: scan.now, largestCount: limit, prefixStart: selection.prefix?.count ?? 0)
+        var report = StatsReport()
+        for queue in try scan.queues(of: regions) {
+            let (region, before) = (queue.region, statistics.total)
+            try scan.forEach(in: queue, selection) { entry in
+                statistics.add(entry, of: region)
+                return true
+            }
+            let tally = Tally(
+                entries: statistics.total.entries - before.entries,
+                bytes: statistics.total.bytes - before.bytes
+            )
+            report.add(queue, tally)
+        }
+        report.add(statistics, limit: limit)
+        try report.print(format.forList)
+        try scan.checkDamage(others: "counted")
+    }
+}
