@@ -154,13 +154,14 @@ import Testing
         _ = try compact(store.path)
         #expect(try store.run("check", "--level", "full").status == 0)
         #expect(try store.run("dump", "--entries-only").output == entries)
+        // The compaction has replaced dictionary 1 with dictionary 2.
         try damageDictionaries(store.path, copies: 2)
         let records = try store.run("records", "--region", "ap", "--format", "jsonl")
         #expect(records.status == 65)
-        #expect(records.talk.contains("needs dictionary 1, which the store does not have"))
+        #expect(records.talk.contains("needs dictionary 2, which the store does not have"))
         let named = try store.run("check", "--level", "full", "--format", "json")
         #expect(named.status == 65)
-        #expect(named.output.contains("needs dictionary 1, which the store does not have"))
+        #expect(named.output.contains("needs dictionary 2, which the store does not have"))
         #expect(try store.run("compact", "--in-place", "--train-dictionary", "--yes").status == 65)
     }
 

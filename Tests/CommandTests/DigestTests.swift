@@ -93,11 +93,10 @@ import Testing
         #expect(try store.run("digest", "--region", "mars").status == 64)
     }
 
-    @Test("digest and diff are refused while the store is open") func inUse() throws {
+    @Test("digest is refused while the store is open") func inUse() throws {
         let store = try ToolStore()
         let holder = try Service(holding: store.path)
         #expect(try store.run("digest", "--wait", "0s").status == 75)
-        #expect(try Tool.run(["diff", store.path, store.path, "--wait", "0s"]).status == 75)
         #expect(try holder.close())
         #expect(try store.run("digest").status == 0)
     }

@@ -55,7 +55,7 @@ import Testing
         try receiver.store.run("region resume", "eu")
         let found = try #require(try findings(receiver.store, "region eu").first)
         #expect(found.message == "The region has refused the write at position 1 3 times, and 5 entries wait.")
-        #expect(found.action.contains("holdfast region replay \(receiver.store.path) eu --attempts-max 5"))
+        #expect(found.action.contains("holdfast region replay \(receiver.store.path) --region eu --attempts-max 5"))
     }
 
     // MARK: Advice
@@ -81,8 +81,8 @@ import Testing
             }
         }
         let wanted: Set = [
-            "region resume eu", "region clear-resync eu", "region heartbeat us",
-            "region readmit us --maximum-pending 1000", "lost --region eu",
+            "region resume --region eu", "region clear-resync --region eu", "region heartbeat --region us",
+            "region readmit --region us --maximum-pending 1000", "lost --region eu",
         ]
         #expect(commands.isSuperset(of: wanted), "\(commands)")
         #expect(try store.run("region status", "us").output.contains(#""role":"secondary","state":"healthy""#))
@@ -93,7 +93,9 @@ import Testing
         let directory = try TemporaryDirectory()
         let service = try Service(directory.appending("store"))
         let store = ToolStore(directory.appending("store"), in: directory)
-        #expect(try findings(store, "region sa").first?.action == "Run: holdfast region resume \(store.path) sa")
+        #expect(
+            try findings(store, "region sa").first?.action == "Run: holdfast region resume \(store.path) --region sa"
+        )
         // The service would create a deleted socket again.
         try Data().write(to: URL(fileURLWithPath: store.path + "/control.sock"), options: .atomic)
         let refused = try store.run("region resume", "sa", "--wait", "0s", "--format", "json")
@@ -104,7 +106,7 @@ import Testing
         #expect(next == "holdfast region resume \(store.path) sa --format json --wait 1h")
         // The advice of doctor is the same, and does not lead back to the refusal.
         let paused = try #require(try findings(store, "region sa").first)
-        #expect(paused.action.hasSuffix("holdfast region resume \(store.path) sa --wait 1h"), "\(paused)")
+        #expect(paused.action.hasSuffix("holdfast region resume \(store.path) --region sa --wait 1h"), "\(paused)")
         let waiting = Tool.process(next.split(separator: " ").dropFirst().map(String.init))
         (waiting.standardOutput, waiting.standardError) = (Pipe(), Pipe())
         try waiting.run()

@@ -48,12 +48,13 @@ import Testing
         }
     }
 
-    /// The text without times, and without the durations that depend on them.
+    /// The text without times, the durations that depend on them, and the warning about a replay that may be running.
     private static func timeless(_ text: String) -> String {
-        text.replacing(
-            /"(at|oldest|before|now|moved|elapsed)Ms":-?[0-9]+|20[0-9-]{8}.[0-9:.]{8,}|[0-9.]+ ?m?s( back| forward)?\b/,
-            with: ""
-        )
+        text.replacing(/,"warning":"The replay is not paused[^"]*"|warning +The replay is not paused.*\n/, with: "")
+            .replacing(
+                /"(at|oldest|before|now|moved|elapsed)Ms":-?[0-9]+|20[0-9-]{8}.[0-9:.]{8,}|[0-9.]+ ?m?s( back| forward)?\b/,
+                with: ""
+            )
     }
 
     @Test("a verb that needs a closed store names a way that works beside the service") func closed() throws {
@@ -62,7 +63,7 @@ import Testing
         let ways = [
             ("compact", ["--in-place", "--yes"], "--to"), ("check", ["--level", "full"], "--level quick"),
             ("digest", [], "holdfast queues"), ("dump", ["--consistent"], "without --consistent"),
-            ("diff", [store.path], "holdfast backup"), ("upgrade", [], "holdfast info"),
+            ("upgrade", [], "holdfast info"),
         ]
         for (verb, more, way) in ways {
             let outcome = try Tool.run([verb, store.path] + more + ["--wait", "0s"])

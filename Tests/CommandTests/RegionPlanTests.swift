@@ -38,7 +38,7 @@ import Testing
         let refused = try store.run("region fail", "us")
         #expect(refused.status == 1 && refused.talk.contains("holdfast region plan \(store.path)"), "\(refused.talk)")
         let next = try #require(try store.run("region plan", "--format", "table").lines.last)
-        #expect(next == "holdfast region heartbeat \(store.path) ap")
+        #expect(next == "holdfast region heartbeat \(store.path) --region ap")
         #expect(try store.run("region fail", "us", "--to", "eu").status == 1)
         #expect(try store.run("region fail", "us", "--force").status == 64)
         let forced = try store.run("region fail", "us", "--to", "eu", "--force")

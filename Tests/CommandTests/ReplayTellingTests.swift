@@ -177,7 +177,7 @@ import Testing
         try process.run()
         let said = String(decoding: talk.fileHandleForReading.availableData, as: UTF8.self)
         #expect(said.contains("eu is paused: db\\u{a}moved."))
-        #expect(said.contains("holdfast region resume \(receiver.store.path) eu"))
+        #expect(said.contains("holdfast region resume \(receiver.store.path) --region eu"))
         #expect(process.isRunning)
         kill(process.processIdentifier, SIGTERM)
         let rest = String(decoding: try talk.fileHandleForReading.readToEnd() ?? Data(), as: UTF8.self)

@@ -50,9 +50,8 @@ import ToolOptions
             }
         }
         visit(HoldfastTool.self)
-        let dead =
-            ["list", "export"].map { "\($0) --region" }
-            + ["list", "export", "retry", "drop"].map { "\($0) --position" }
-        #expect(repeatable == Set(["append --region", "records --region", "recover --queue"] + dead))
+        let regions = ["append", "records", "stats", "queues", "history", "list", "export"].map { "\($0) --region" }
+        let positions = ["records", "stats", "drop", "park", "list", "export", "retry"].map { "\($0) --position" }
+        #expect(repeatable == Set(regions + positions + ["recover --queue"]))
     }
 }

@@ -196,13 +196,18 @@ import Testing
         try store.run("append", "--region", "eu", "--region", "ap", input: ToolStore.lines(1...20_000))
         try store.run("ack", "--region", "eu", "--through", "19990")
         try store.run("ack", "--region", "ap", "--through", "20000")
-        let before = try store.run("dump").output
+        // The regions' rows change, because a partly acknowledged block shrinks.
+        func content(_ path: String) throws -> [String] {
+            try Tool.run(["dump", path]).lines.dropLast().filter { !$0.contains(#""table":"regions""#) }
+                + Tool.run(["digest", path]).lines
+        }
+        let before = try content(store.path)
         let copy = store.directory.appending("copy")
         #expect(try store.run("compact", "--to", copy).status == 0)
-        #expect(try Tool.run(["dump", copy]).output == before)
+        #expect(try content(copy) == before)
         let report = try store.run("compact", "--in-place", "--yes", "--format", "json")
         #expect(report.status == 0)
-        #expect(try store.run("dump").output == before)
+        #expect(try content(store.path) == before)
         #expect(try store.run("check", "--level", "full").status == 0)
         let size = try FileManager.default.attributesOfItem(atPath: store.path + "/data.mdb")[.size] as? Int
         #expect(try #require(size) <= 256 << 10)

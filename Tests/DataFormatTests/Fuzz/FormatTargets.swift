@@ -62,7 +62,7 @@ enum FormatTargets {
     static let all: [FuzzTarget] = [
         frame, block, zstd, row("regions", regionRow), row("seen", seenRow), row("dead", deadRow), row("lost", lostRow),
         row("controller", controllerRow), row("history", historyRow), row("dictionaries", dictionaryRow),
-        row("superblock", superblockRow),
+        row("superblock", superblockRow), keptChanges,
     ]
 
     // MARK: Blocks
@@ -254,6 +254,30 @@ enum FormatTargets {
             }
         }
     }
+
+    /// The rows of the superblock that store changes, removals and departures.
+    private static let keptChanges = FuzzTarget(
+        name: "kept-changes",
+        allowance: 1 << 20,
+        seeds: {
+            let directory = try TemporaryDirectory()
+            try Fixture(name: "removed").copy(to: directory.appending("store"))
+            let kept = try StoreReader.open(directory.appending("store")).look { (view) throws(HoldfastError) in
+                try view.keptChanges()
+            }
+            return kept.rows.map { [UInt8($0.key.count)] + $0.key + $0.fields }
+        },
+        decode: { input in
+            guard let length = input.first.map(Int.init), length < input.count else { return false }
+            let (key, fields) = (Array(input[1..<(length + 1)]), Array(input[(length + 1)...]))
+            var (kept, again) = (KeptChanges(), KeptChanges())
+            guard (try? kept.merge(row: key, fields.span)) == true else { return false }
+            for row in kept.rows { _ = try again.merge(row: row.key, row.fields.span) }
+            try same(again.departures, kept.departures)
+            try same(again.removals.map(\.intent.positions), kept.removals.map(\.intent.positions))
+            return true
+        }
+    )
 
     /// Decodes a superblock in which one row is replaced.
     @Sendable private static func superblockRow(_ key: [UInt8], _ fields: [UInt8]) throws {

@@ -100,7 +100,7 @@ extension StoreView {
         }
         for (range, anchor) in noted {
             let behind = range.upperBound &+ 1
-            guard behind >= row.headPosition, anchors[behind] == nil else { continue }
+            guard anchors[behind] == nil else { continue }
             if anchor != .zero {
                 anchors[behind] = anchor
             } else if behind > row.headPosition,

@@ -69,7 +69,8 @@ enum PassProgress {
     static func showing(_ body: () async throws -> Void) async rethrows {
         _ = started
         defer { erase() }
-        try await StoreProgress.$observer.withValue({ note($0, $1, of: $2) }, operation: body)
+        StoreProgress.observe { note($0, $1, of: $2) }
+        try await body()
     }
 
     private static func note(_ pass: StoreProgress.Pass, _ done: UInt64, of total: UInt64?) {
