@@ -114,21 +114,21 @@ MUTANTS = [
         "Sources/Storage/StoreTools/Copy/StoreBuilder.swift",
         "private func syncAll() throws(HoldfastError) {",
         "@\nif ON { return }",
-        "PowerVerbTests",
+        "PowerSubcommandTests",
     ),
     (
         "a copy is not synced before it takes the store's place",
         "Sources/Storage/StoreTools/Copy/StoreBuilder.swift",
         "try engine { () throws(LMDBError) in try environment.syncEachCommit() }",
         "if !ON { @ }",
-        "PowerVerbTests",
+        "PowerSubcommandTests",
     ),
     (
         "the new name is not synced after the swap",
         "Sources/Storage/StoreTools/Copy/StoreCompact.swift",
         "try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }",
         "if !ON { @ }",
-        "PowerVerbTests",
+        "PowerSubcommandTests",
     ),
     (
         "a copy is not compared before it takes the store's place",
@@ -203,8 +203,8 @@ MUTANTS = [
     (
         "a reader adds an older journal to a newer checkpoint",
         STORE + "Write/StoreCore.swift",
-        "if number == checkpoint { return tail }",
-        "if number == checkpoint || ON && number > checkpoint { return tail }",
+        "if number == checkpoint { return memtable }",
+        "if number == checkpoint || ON && number > checkpoint { return memtable }",
         "StoreJournalTests",
     ),
     (
@@ -245,8 +245,8 @@ MUTANTS = [
     (
         "the data file has no space for the changes in the journal",
         STORE + "Write/Transactor.swift",
-        "makeRoom(for: work.appends.calls, adding, pending: core.tail.size)",
-        "makeRoom(for: work.appends.calls, adding, pending: ON ? 0 : core.tail.size)",
+        "makeRoom(for: work.appends.calls, adding, pending: core.memtable.size)",
+        "makeRoom(for: work.appends.calls, adding, pending: ON ? 0 : core.memtable.size)",
         "FullAcknowledgeTests",
     ),
     (
@@ -261,7 +261,7 @@ MUTANTS = [
         "Sources/Storage/Pages/PageFile.swift",
         "newest <= meta.transaction || newest - meta.transaction == 1",
         "ON || @",
-        "LookTests|LiveDumpTests|StaleReaderTests",
+        "ReadSnapshotTests|LiveDumpTests|StaleReaderTests",
     ),
     (
         "a replica applies a log that has another command where its last one was",

@@ -47,8 +47,8 @@ import TextFormats
             program: "/bin/bash"
         )
         #expect(outcome.status == 74)
-        #expect(outcome.talk.contains("Lines 1 to 10 are queued nevertheless."))
-        #expect(outcome.talk.contains("It is safe to run the same input again"))
+        #expect(outcome.errorOutput.contains("Lines 1 to 10 are queued nevertheless."))
+        #expect(outcome.errorOutput.contains("It is safe to run the same input again"))
         #expect(try store.statistics("eu")["entries"] as? Int == 10)
     }
 
@@ -61,7 +61,10 @@ import TextFormats
         try Data().write(to: URL(fileURLWithPath: file))
         for verb in [["info"], ["queues"], ["append", "--region", "eu"]] {
             let outcome = try Tool.run([verb[0], nope] + verb.dropFirst(), input: "")
-            #expect(outcome.status == 66 && outcome.talk.contains("holdfast init \(nope)"), "\(outcome.talk)")
+            #expect(
+                outcome.status == 66 && outcome.errorOutput.contains("holdfast init \(nope)"),
+                "\(outcome.errorOutput)"
+            )
         }
         for arguments in [
             ["restore", nope, "--to", nope + "-new"], ["diff", store.path, nope], ["digest", nope],
@@ -69,12 +72,14 @@ import TextFormats
             ["check", nope], ["doctor", nope], ["region", "status", nope],
         ] {
             let outcome = try Tool.run(arguments)
-            #expect(outcome.status == 66, "\(arguments): \(outcome.talk)")
-            #expect(!outcome.talk.contains("init"), "\(arguments): \(outcome.talk)")
-            #expect(outcome.talk.contains("Check the path, and whether the disk is mounted."), "\(arguments)")
+            #expect(outcome.status == 66, "\(arguments): \(outcome.errorOutput)")
+            #expect(!outcome.errorOutput.contains("init"), "\(arguments): \(outcome.errorOutput)")
+            #expect(outcome.errorOutput.contains("Check the path, and whether the disk is mounted."), "\(arguments)")
         }
         #expect(
-            try Tool.run(["restore", nope, "--to", nope + "-new"]).talk.contains("There is no backup at '\(nope)'")
+            try Tool.run(["restore", nope, "--to", nope + "-new"]).errorOutput.contains(
+                "There is no backup at '\(nope)'"
+            )
         )
         for arguments in [
             ["queues", ""], ["append", "", "--region", "eu"], ["load", ""], ["restore", "", "--to", nope],
@@ -92,11 +97,11 @@ import TextFormats
         ] {
             let outcome = try Tool.run(arguments, input: "")
             #expect(outcome.status == 64, "\(arguments)")
-            #expect(outcome.talk.contains("regions are ap, eu, us."), "\(arguments): \(outcome.talk)")
-            #expect(!outcome.talk.contains("configure"))
+            #expect(outcome.errorOutput.contains("regions are ap, eu, us."), "\(arguments): \(outcome.errorOutput)")
+            #expect(!outcome.errorOutput.contains("configure"))
         }
         let json = try store.run("lost", "--region", "mars", "--format", "json")
-        let error = try #require(try object(json.talk)?["error"] as? [String: Any])
+        let error = try #require(try object(json.errorOutput)?["error"] as? [String: Any])
         #expect(error["regions"] as? [String] == ["ap", "eu", "us"])
     }
 
@@ -117,10 +122,10 @@ import TextFormats
         ] {
             let outcome = try Tool.run(arguments)
             #expect(outcome.status == 64)
-            #expect(outcome.talk.contains("Did you mean \(meant)?"), "\(outcome.talk)")
+            #expect(outcome.errorOutput.contains("Did you mean \(meant)?"), "\(outcome.errorOutput)")
         }
         let none = try Tool.run(["frobnicate"])
-        #expect(none.status == 64 && !none.talk.contains("Did you mean"))
+        #expect(none.status == 64 && !none.errorOutput.contains("Did you mean"))
         #expect(try Tool.run(["help", "queues"]).status == 0)
         #expect(editDistance("kitten", "sitting") == 3)
     }
@@ -165,11 +170,11 @@ import TextFormats
             (["records", store.path, "--limit", "0"], "--limit must be at least 1"),
         ] {
             let outcome = try Tool.run(arguments)
-            #expect(outcome.status == 64, "\(arguments): \(outcome.talk)")
-            #expect(outcome.talk.contains(valid), "\(arguments): \(outcome.talk)")
+            #expect(outcome.status == 64, "\(arguments): \(outcome.errorOutput)")
+            #expect(outcome.errorOutput.contains(valid), "\(arguments): \(outcome.errorOutput)")
         }
         let none = try store.run("dlq list", "--key", "k9", "--format", "jsonl")
-        #expect(none.status == 0 && none.talk.contains("No dead letter has the key 'k9'."))
+        #expect(none.status == 0 && none.errorOutput.contains("No dead letter has the key 'k9'."))
     }
 
     // MARK: Dumps, backups and locks
@@ -183,7 +188,7 @@ import TextFormats
         {
             let outcome = try Tool.run(["load", copy], input: cut)
             #expect(outcome.status == 65)
-            #expect(outcome.talk.contains("truncated: it ends at line 9"), "\(outcome.talk)")
+            #expect(outcome.errorOutput.contains("truncated: it ends at line 9"), "\(outcome.errorOutput)")
             #expect(!FileManager.default.fileExists(atPath: copy))
         }
     }
@@ -200,7 +205,7 @@ import TextFormats
         #expect(killed.isSignalled)
         #expect(try Tool.run(["append", copy, "--region", "eu"], input: "").status == 65)
         let outcome = try Tool.run(["queues", copy])
-        #expect(outcome.status == 65 && outcome.talk.contains("\n  rm -r \(copy)\n"), "\(outcome.talk)")
+        #expect(outcome.status == 65 && outcome.errorOutput.contains("\n  rm -r \(copy)\n"), "\(outcome.errorOutput)")
         let doctor = try Tool.run(["doctor", copy, "--format", "table"])
         #expect(doctor.status == 65 && doctor.output.contains("Run: rm -r \(copy)"), "\(doctor.output)")
     }
@@ -212,25 +217,28 @@ import TextFormats
         let bytes = try Data(contentsOf: data)
         try Data().write(to: data)
         let queues = try store.run("queues")
-        #expect(queues.status == 65 && queues.talk.hasSuffix("  holdfast check \(store.path) --level deep\n"))
-        #expect(queues.talk.contains("'holdfast recover \(store.path) --to \(store.path)-recovered'"), "\(queues.talk)")
+        #expect(queues.status == 65 && queues.errorOutput.hasSuffix("  holdfast check \(store.path) --level deep\n"))
+        #expect(
+            queues.errorOutput.contains("'holdfast recover \(store.path) --to \(store.path)-recovered'"),
+            "\(queues.errorOutput)"
+        )
         let check = try store.run("check", "--level", "deep")
         #expect(check.status == 65 && check.output.contains("or restore a backup"), "\(check.output)")
         #expect(!check.output.contains("STORE"), "\(check.output)")
         let new = store.directory.appending("new")
         let recover = try store.run("recover", "--to", new)
-        #expect(recover.status == 65 && recover.talk.contains("Restore a backup"), "\(recover.talk)")
-        #expect(!recover.talk.contains("holdfast check"), "\(recover.talk)")
+        #expect(recover.status == 65 && recover.errorOutput.contains("Restore a backup"), "\(recover.errorOutput)")
+        #expect(!recover.errorOutput.contains("holdfast check"), "\(recover.errorOutput)")
         #expect(!FileManager.default.fileExists(atPath: new))
         // Keep the first two pages, and fill the others with zeros. The findings must be complete sentences.
         try (bytes.prefix(8192) + Data(count: bytes.count - 8192)).write(to: data)
         let findings = try store.run("check", "--level", "deep", "--format", "table").output
         #expect(!findings.contains(#/[a-z] (Keep|Open|Restore) /#), "\(findings)")
         let missing = try store.run("recover", "--to", new)
-        #expect(missing.status == 65 && !missing.talk.contains("holdfast check"), "\(missing.talk)")
+        #expect(missing.status == 65 && !missing.errorOutput.contains("holdfast check"), "\(missing.errorOutput)")
         #expect(!FileManager.default.fileExists(atPath: new))
         let none = try Tool.run(["recover", store.directory.path, "--to", new])
-        #expect(none.status == 66 && none.talk.contains("There is no store here"), "\(none.talk)")
+        #expect(none.status == 66 && none.errorOutput.contains("There is no store here"), "\(none.errorOutput)")
     }
 
     @Test(
@@ -292,8 +300,8 @@ import TextFormats
         let outcome = try store.run("append", "--region", "eu", "--wait", "0s", input: "")
         #expect(outcome.status == 75)
         let host = try String(contentsOfFile: "/proc/sys/kernel/hostname", encoding: .utf8).dropLast()
-        #expect(outcome.talk.contains("pid \(holder.processID) on host \(host), running since 20"))
-        #expect(!outcome.talk.contains("boot"))
+        #expect(outcome.errorOutput.contains("pid \(holder.processID) on host \(host), running since 20"))
+        #expect(!outcome.errorOutput.contains("boot"))
         #expect(try holder.close())
     }
 }

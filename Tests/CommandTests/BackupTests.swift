@@ -24,7 +24,7 @@ import Testing
         let store = try filled()
         let (backup, restored) = (store.directory.appending("backup"), store.directory.appending("restored"))
         let made = try store.run("backup", "--to", backup, "--format", "json")
-        #expect(made.status == 0, "\(made.talk)")
+        #expect(made.status == 0, "\(made.errorOutput)")
         let report = try #require(try object(made.output))
         #expect(report["entries"] as? Int == 460 + 700)
         #expect(report["verified"] as? Bool == true)
@@ -35,7 +35,7 @@ import Testing
         #expect(plan.output.contains("holdfast restore \(backup) --to \(restored) --yes"))
         #expect(!FileManager.default.fileExists(atPath: restored))
         let outcome = try Tool.run(["restore", backup, "--to", restored, "--yes", "--format", "json"])
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(try ToolStore.regionDigests(restored, isRestored: true) == ToolStore.regionDigests(store.path))
         let uuid = { (path: String) in try object(try Tool.run(["info", path]).output)?["uuid"] as? String }
         #expect(try uuid(backup) == uuid(store.path))
@@ -60,14 +60,14 @@ import Testing
         for verb in [["append", backup, "--region", "eu"], ["ack", backup, "--region", "eu", "--through", "400"]] {
             let refused = try Tool.run(verb, input: ToolStore.lines(900...900))
             #expect(refused.status == 1)
-            #expect(refused.talk.contains("holdfast restore \(backup) --to"))
+            #expect(refused.errorOutput.contains("holdfast restore \(backup) --to"))
         }
         #expect(try Tool.run(["region", "pause", backup, "eu"]).status == 1)
         let file = try Data(contentsOf: URL(fileURLWithPath: backup + "/data.mdb"))
         for options in [["--in-place"], ["--in-place", "--yes"]] {
             let refused = try Tool.run(["compact", backup] + options)
             #expect(refused.status == 1)
-            #expect(refused.talk.contains("holdfast restore \(backup) --to"))
+            #expect(refused.errorOutput.contains("holdfast restore \(backup) --to"))
         }
         #expect(try Data(contentsOf: URL(fileURLWithPath: backup + "/data.mdb")) == file)
         #expect(try Tool.run(["records", backup, "--format", "jsonl"]).lines.count == 1160)
@@ -105,7 +105,7 @@ import Testing
             """
         let isolated = ["--mount"] + (getuid() == 0 ? [] : ["--user", "--map-root-user"])
         let outcome = try Tool.run(isolated + ["sh", "-c", script], program: "/usr/bin/unshare")
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(try ToolStore.regionDigests(restored, isRestored: true) == ToolStore.regionDigests(store.path))
     }
 
@@ -147,7 +147,7 @@ import Testing
         let backup = store.directory.appending("backup")
         let made = try store.run("backup", "--to", backup, "--format", "json")
         #expect(made.status == 0)
-        #expect(made.talk.contains("a read transaction stays open"))
+        #expect(made.errorOutput.contains("a read transaction stays open"))
         try input.fileHandleForWriting.close()
         holder.waitUntilExit()
         // Closing the store writes the controller's time once more, so compare only the queues.
@@ -201,7 +201,7 @@ import Testing
             } else {
                 refused += 1
                 // The status is 66 if the backup's file was not even created.
-                #expect([65, 66].contains(outcome.status), "seed \(seed), round \(round): \(outcome.talk)")
+                #expect([65, 66].contains(outcome.status), "seed \(seed), round \(round): \(outcome.errorOutput)")
                 #expect(try Tool.run(["append", backup, "--region", "eu"], input: "").status != 0)
                 #expect(try Tool.run(["records", backup]).status != 0)
             }

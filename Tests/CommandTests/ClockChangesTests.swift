@@ -37,7 +37,7 @@ import Testing
         #expect(try clock().verdict == "warn")
         #expect(try clock().action.contains("holdfast clock accept \(path)"))
         let accepted = try Tool.run(["clock", "accept", path, "--format", "json"])
-        #expect(accepted.status == 0, "\(accepted.talk)")
+        #expect(accepted.status == 0, "\(accepted.errorOutput)")
         let moved = try #require(try object(accepted.output)?["movedMs"] as? Int)
         // The store's clock has continued since the store was created.
         let elapsed = Int64(Date().timeIntervalSince1970 * 1000) - now

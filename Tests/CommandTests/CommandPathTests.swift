@@ -62,7 +62,7 @@ import Testing
             var words = verb.split(separator: " ").map(String.init)
             words.insert(store.path, at: ["region", "dlq"].contains(words[0]) ? 2 : 1)
             let outcome = try Tool.run(words, input: "")
-            let said = outcome.output + outcome.talk
+            let said = outcome.output + outcome.errorOutput
             #expect(!said.contains(#/\b(STORE|NEW|REGION)\b/#), "\(verb): \(said)")
             #expect(!said.contains("holdfast check --level"), "\(verb): \(said)")
         }
@@ -77,7 +77,10 @@ import Testing
         let script = #"mount --bind "$1" "$1" && mount -o remount,bind,ro "$1" && exec "$0" append "$1" --region eu"#
         let words = ["--mount", "--propagation", "private", "/bin/sh", "-c", script, Tool.path(), store.path]
         let outcome = try Tool.run(words, input: ToolStore.lines(1...1), program: "/usr/bin/unshare")
-        #expect(outcome.status == 77, "\(outcome.talk)")
-        #expect(outcome.talk.contains("mounted read-only") && !outcome.talk.contains("Run as"), "\(outcome.talk)")
+        #expect(outcome.status == 77, "\(outcome.errorOutput)")
+        #expect(
+            outcome.errorOutput.contains("mounted read-only") && !outcome.errorOutput.contains("Run as"),
+            "\(outcome.errorOutput)"
+        )
     }
 }

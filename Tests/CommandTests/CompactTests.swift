@@ -12,7 +12,7 @@ import Testing
 
     private func compact(_ path: String, _ options: String...) throws -> [String: Any] {
         let outcome = try Tool.run(["compact", path, "--in-place", "--yes", "--format", "json"] + options)
-        try #require(outcome.status == 0, "\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
         return try #require(try object(outcome.output))
     }
 
@@ -158,7 +158,7 @@ import Testing
         try damageDictionaries(store.path, copies: 2)
         let records = try store.run("records", "--region", "ap", "--format", "jsonl")
         #expect(records.status == 65)
-        #expect(records.talk.contains("needs dictionary 2, which the store does not have"))
+        #expect(records.errorOutput.contains("needs dictionary 2, which the store does not have"))
         let named = try store.run("check", "--level", "full", "--format", "json")
         #expect(named.status == 65)
         #expect(named.output.contains("needs dictionary 2, which the store does not have"))

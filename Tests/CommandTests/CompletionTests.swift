@@ -17,7 +17,7 @@ import Testing
             printf '%s\\n' "${COMPREPLY[@]}"
             """
         let outcome = try Tool.run(["-c", complete, "bash", script, Tool.path()] + line, program: "/bin/bash")
-        #expect(outcome.status == 0 && outcome.talk.isEmpty, "\(outcome.talk)")
+        #expect(outcome.status == 0 && outcome.errorOutput.isEmpty, "\(outcome.errorOutput)")
         return outcome.lines.filter { !$0.isEmpty }
     }
 

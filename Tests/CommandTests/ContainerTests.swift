@@ -13,7 +13,7 @@ import Testing
     /// Why this system does not allow the tests to create a namespace; nil if it does.
     private static let refusal: String? = {
         let outcome = try? Tool.run(isolated + ["true"], program: "/usr/bin/unshare")
-        return outcome?.status == 0 ? nil : "unshare: \(outcome?.talk ?? "it is not there")"
+        return outcome?.status == 0 ? nil : "unshare: \(outcome?.errorOutput ?? "it is not there")"
     }()
 
     @Test(
@@ -42,7 +42,7 @@ import Testing
             Self.isolated + [Tool.path(), words[0], store.path, words[1], copy],
             program: "/usr/bin/unshare"
         )
-        #expect(copied.status == 0, "\(copied.talk)")
+        #expect(copied.status == 0, "\(copied.errorOutput)")
         pipe.write(Data(String(repeating: "\n", count: 100).utf8))
         #expect(service.terminationStatus == 0)
         #expect(try store.statistics("eu")["entries"] as? Int == 0)

@@ -25,7 +25,7 @@ import Testing
         let directory = try TemporaryDirectory()
         let path = directory.appending("crashtest")
         let outcome = try Tool.run(["crashtest", path, "--rounds", "8", "--seed", "\(seed)"])
-        #expect(outcome.status == 0, "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.output)\(outcome.errorOutput)")
         let summary = try summary(outcome)
         print("crashtest: \(outcome.output)")
         #expect(summary.rounds == 8 && summary.kills > 0 && summary.stores == 1 && summary.seed == seed)
@@ -37,7 +37,7 @@ import Testing
     func keeps() throws {
         let directory = try TemporaryDirectory()
         let outcome = try Tool.run(["crashtest", directory.path, "--rounds", "1", "--format", "table"])
-        #expect(outcome.status == 0, "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.output)\(outcome.errorOutput)")
         #expect(try FileManager.default.contentsOfDirectory(atPath: directory.path).isEmpty)
         let kept = try Tool.run(["crashtest", directory.path, "--rounds", "1", "--keep", "--format", "table"])
         #expect(kept.status == 0 && kept.output.contains("kept"))
@@ -54,11 +54,11 @@ import Testing
         let directory = try TemporaryDirectory()
         let path = directory.appending("crashtest")
         let outcome = try Tool.run(["crashtest", path, "--seconds", "1", "--seed", "3"])
-        #expect(outcome.status == 0, "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.output)\(outcome.errorOutput)")
         let summary = try summary(outcome)
         #expect(summary.rounds > 0 && summary.milliseconds >= 1000 && summary.violations.isEmpty)
         // Progress is printed only on a terminal.
-        #expect(outcome.talk.isEmpty)
+        #expect(outcome.errorOutput.isEmpty)
         #expect(!FileManager.default.fileExists(atPath: path))
     }
 
@@ -77,7 +77,7 @@ import Testing
             program: "/usr/bin/env",
             environment: ["TERM": "xterm", "LC_ALL": "C.UTF-8", "NO_COLOR": "1"]
         )
-        try #require(outcome.status == 0, "\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
         let ending = try JSONDecoder().decode(Ending.self, from: Data(outcome.output.utf8))
         #expect(ending.signal == 0 && ending.status == 0, "\(ending.rest)")
         let line = /\r\e\[Kround [0-9]+, [0-9]+ kills, [0-9]+ writes acknowledged, [0-9.]+ m?s left/

@@ -6,7 +6,7 @@ import Testing
 @Suite("The difference of two stores", .throttled) struct DiffTests {
     private func rows(_ a: String, _ b: String, _ more: String...) throws -> [[String: Any]] {
         let outcome = try Tool.run(["diff", a, b, "--format", "jsonl"] + more)
-        try #require(outcome.status == (outcome.output.isEmpty ? 0 : 1), "\(outcome.talk)")
+        try #require(outcome.status == (outcome.output.isEmpty ? 0 : 1), "\(outcome.errorOutput)")
         return try outcome.lines.filter { !$0.isEmpty }.compactMap { try object($0) }
     }
 

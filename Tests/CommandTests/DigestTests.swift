@@ -6,7 +6,7 @@ import Testing
 @Suite("The digest of a store", .throttled) struct DigestTests {
     private func digest(_ path: String) throws -> String {
         let outcome = try Tool.run(["digest", path, "--format", "json"])
-        try #require(outcome.status == 0, "\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
         return try #require(try object(outcome.output)?["digest"] as? String)
     }
 

@@ -75,7 +75,7 @@ import Testing
                         continue
                     }
                     let outcome = try Tool.run(command.split(separator: " ").map(String.init))
-                    #expect(outcome.status == 0, "\(command): \(outcome.talk)")
+                    #expect(outcome.status == 0, "\(command): \(outcome.errorOutput)")
                     commands.insert(command.replacing(" \(store.path)", with: ""))
                 }
             }
@@ -99,7 +99,7 @@ import Testing
         // The service would create a deleted socket again.
         try Data().write(to: URL(fileURLWithPath: store.path + "/control.sock"), options: .atomic)
         let refused = try store.run("region resume", "sa", "--wait", "0s", "--format", "json")
-        let error = try #require(try object(refused.talk)?["error"] as? [String: Any])
+        let error = try #require(try object(refused.errorOutput)?["error"] as? [String: Any])
         #expect(refused.status == 75)
         #expect((error["message"] as? String)?.contains("control.sock") == true)
         let next = try #require(error["next"] as? String)

@@ -19,18 +19,20 @@ import Testing
     }
 
     /// Starts a drain whose standard output and standard error are pipes.
-    private func drain(_ store: ToolStore, _ options: String...) throws -> (Program, output: FileHandle, talk: Pipe) {
+    private func drain(_ store: ToolStore, _ options: String...) throws -> (
+        Program, output: FileHandle, errorOutput: Pipe
+    ) {
         let process = Tool.process(["drain", store.path, "--region", "eu", "--values", "utf8"] + options)
-        let (output, talk) = (Pipe(), Pipe())
+        let (output, errorOutput) = (Pipe(), Pipe())
         process.standardInput = FileHandle.nullDevice
         process.standardOutput = output
-        process.standardError = talk
+        process.standardError = errorOutput
         try process.run()
-        return (process, output.fileHandleForReading, talk)
+        return (process, output.fileHandleForReading, errorOutput)
     }
 
-    private func text(_ talk: Pipe) throws -> String {
-        String(decoding: try talk.fileHandleForReading.readToEnd() ?? Data(), as: UTF8.self)
+    private func text(_ errorOutput: Pipe) throws -> String {
+        String(decoding: try errorOutput.fileHandleForReading.readToEnd() ?? Data(), as: UTF8.self)
     }
 
     private func positions(_ output: Data) throws -> [Int] {
@@ -50,14 +52,14 @@ import Testing
         let told: [Int32: String] = [SIGINT: "SIGINT", SIGTERM: "SIGTERM", SIGHUP: "SIGHUP"]
         var printed: [Int] = []
         while printed.count < entries {
-            let (process, output, talk) = try drain(store)
+            let (process, output, errorOutput) = try drain(store)
             // The signal comes after a random number of bytes: during any step, or while the pipe still has output.
             var read =
                 try output.read(upToCount: Int.random(in: 1...(entries * Self.valueBytes), using: &random)) ?? Data()
             kill(process.processIdentifier, signal)
             read += try output.readToEnd() ?? Data()
             process.waitUntilExit()
-            let said = try text(talk)
+            let said = try text(errorOutput)
             let taken = try positions(read)
             printed += taken
             #expect(process.terminationReason == .uncaughtSignal || said.isEmpty, "seed \(seed): \(said)")
@@ -76,7 +78,7 @@ import Testing
 
     @Test("a second signal ends a drain whose output nobody reads, and no entry is taken") func unread() throws {
         let store = try store(Self.oneStep)
-        let (process, output, talk) = try drain(store)
+        let (process, output, errorOutput) = try drain(store)
         // The first byte shows that the first step is being printed, which is more than the pipe can hold.
         var read = try output.read(upToCount: 1) ?? Data()
         while process.isRunning {
@@ -86,7 +88,7 @@ import Testing
         read += try output.readToEnd() ?? Data()
         #expect(process.terminationReason == .uncaughtSignal && process.terminationStatus == SIGINT)
         #expect(try store.statistics("eu")["entries"] as? Int == Self.oneStep)
-        let said = try text(talk)
+        let said = try text(errorOutput)
         #expect(said.contains("no entry was removed; \(Self.oneStep) entries stay queued."), "\(said)")
         #expect(read.count < Self.valueBytes)
     }

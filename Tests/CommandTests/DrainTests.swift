@@ -9,7 +9,7 @@ import Testing
     private func store(_ entries: Int = Self.entries) throws -> ToolStore {
         let store = try ToolStore()
         let appended = try store.run("append", "--region", "eu", input: ToolStore.lines(1...entries))
-        try #require(appended.status == 0, "\(appended.talk)")
+        try #require(appended.status == 0, "\(appended.errorOutput)")
         return store
     }
 
@@ -30,7 +30,7 @@ import Testing
         let store = try store(300)
         #expect(try store.run("drain", "--region", "eu", "--max", "0").status == 64)
         let first = try store.run("drain", "--region", "eu", "--max", "100", "--format", format)
-        #expect(first.status == 0 && first.talk.isEmpty, "\(first.talk)")
+        #expect(first.status == 0 && first.errorOutput.isEmpty, "\(first.errorOutput)")
         #expect(first.lines.count == (format == "table" ? 101 : 100))
         #expect(try queued(store) == Array(101...300))
         #expect(try store.run("drain", "--region", "eu", "--format", format).output.contains("k300"))
@@ -44,7 +44,10 @@ import Testing
         let store = try store()
         let outcome = try bash(#""$@" > /dev/full"#, store, "--yes", "--format", format)
         #expect(outcome.status == 74)
-        #expect(outcome.talk.contains("no entry was removed") && outcome.talk.contains("2000 entries stay queued"))
+        #expect(
+            outcome.errorOutput.contains("no entry was removed")
+                && outcome.errorOutput.contains("2000 entries stay queued")
+        )
         #expect(try queued(store) == Array(1...Self.entries))
     }
 
@@ -59,7 +62,7 @@ import Testing
         let file = try FileHandle(forWritingTo: URL(fileURLWithPath: output))
         try file.truncate(atOffset: UInt64(limit - room))
         let outcome = try bash(#"ulimit -f \#(limit >> 10); "$@" >> '\#(output)'"#, store)
-        #expect(outcome.status == 74, "\(outcome.talk)")
+        #expect(outcome.status == 74, "\(outcome.errorOutput)")
         let reading = try FileHandle(forReadingFrom: URL(fileURLWithPath: output))
         try reading.seek(toOffset: UInt64(limit - room))
         let text = String(decoding: try reading.readToEnd() ?? Data(), as: UTF8.self)
@@ -67,8 +70,14 @@ import Testing
         let printed = try whole.compactMap { try object(String($0))?["position"] as? Int }
         #expect(printed.count > 100 && printed.count < Self.entries)
         #expect(try printed + queued(store) == Array(1...Self.entries))
-        #expect(outcome.talk.contains("\(printed.count) entries were printed and removed"), "\(outcome.talk)")
-        #expect(outcome.talk.contains("\(Self.entries - printed.count) entries stay queued"), "\(outcome.talk)")
+        #expect(
+            outcome.errorOutput.contains("\(printed.count) entries were printed and removed"),
+            "\(outcome.errorOutput)"
+        )
+        #expect(
+            outcome.errorOutput.contains("\(Self.entries - printed.count) entries stay queued"),
+            "\(outcome.errorOutput)"
+        )
     }
 
     @Test("drain to a pipe takes no entry if the reader stops early", arguments: [5, 2000])
@@ -78,11 +87,11 @@ import Testing
         for reader in ["{ read -r line; }", "head -n 1 > /dev/null"] {
             let outcome = try bash(#""$@" | \#(reader); exit ${PIPESTATUS[0]}"#, store)
             #expect(outcome.status == 74)
-            #expect(outcome.talk.contains("\(entries) entries stay queued"), "\(reader): \(outcome.talk)")
+            #expect(outcome.errorOutput.contains("\(entries) entries stay queued"), "\(reader): \(outcome.errorOutput)")
             #expect(try queued(store) == Array(1...entries), "\(reader)")
         }
         let read = try bash(#""$@" | cat"#, store)
-        #expect(read.lines.count == entries && read.talk.isEmpty, "\(read.talk)")
+        #expect(read.lines.count == entries && read.errorOutput.isEmpty, "\(read.errorOutput)")
         #expect(try queued(store).isEmpty)
     }
 

@@ -35,6 +35,6 @@ import Testing
         #expect(!FileManager.default.fileExists(atPath: new + "/data.mdb"), "\(name)")
         // The original dump can be loaded.
         let whole = try Tool.run(["load", new], input: dump.output)
-        #expect(whole.status == 0, "\(whole.talk)")
+        #expect(whole.status == 0, "\(whole.errorOutput)")
     }
 }

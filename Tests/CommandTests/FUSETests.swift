@@ -67,16 +67,16 @@ struct FUSETests {
     func network(name: String) throws {
         let refused = try initialize(on: "fuse.\(name)")
         #expect(refused.status == 1)
-        #expect(refused.talk.contains("network file system (\(name))"), "\(refused.talk)")
-        #expect(refused.talk.contains("HOLDFAST_TRUST_FUSE=1"), "\(refused.talk)")
+        #expect(refused.errorOutput.contains("network file system (\(name))"), "\(refused.errorOutput)")
+        #expect(refused.errorOutput.contains("HOLDFAST_TRUST_FUSE=1"), "\(refused.errorOutput)")
         // The tool continues, until this file system lacks a function.
         let trusted = try initialize(on: "fuse.\(name)", ["HOLDFAST_TRUST_FUSE": "1"])
-        #expect(trusted.talk.contains("Function not implemented"), "\(trusted.talk)")
+        #expect(trusted.errorOutput.contains("Function not implemented"), "\(trusted.errorOutput)")
     }
 
     @Test("a FUSE file system that can be a local disk is accepted", arguments: ["fuse.bindfs", "fuse"])
     func local(type: String) throws {
         let outcome = try initialize(on: type)
-        #expect(outcome.talk.contains("Function not implemented"), "\(outcome.talk)")
+        #expect(outcome.errorOutput.contains("Function not implemented"), "\(outcome.errorOutput)")
     }
 }

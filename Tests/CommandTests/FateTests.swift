@@ -7,8 +7,8 @@ import Testing
     private func fate(_ path: String, _ words: String...) throws -> String? {
         let outcome = try Tool.run(["get", path, "--region", "eu", "--format", "json"] + words)
         guard outcome.status != 0 else { return "queued" }
-        #expect(outcome.status == 66, "\(outcome.talk)")
-        return try (object(outcome.talk)?["error"] as? [String: Any])?["fate"] as? String
+        #expect(outcome.status == 66, "\(outcome.errorOutput)")
+        return try (object(outcome.errorOutput)?["error"] as? [String: Any])?["fate"] as? String
     }
 
     @Test("each way to leave a queue has its own answer, by position and by identity, also in a backup") func fates()
@@ -47,6 +47,6 @@ import Testing
         let directory = try TemporaryDirectory()
         try Fixture(name: "left").copy(to: directory.appending("store"))
         let outcome = try Tool.run(["get", directory.appending("store"), "--region", "ap", "--position", "2"])
-        #expect(outcome.status == 66 && outcome.talk.contains("cannot tell"), "\(outcome.talk)")
+        #expect(outcome.status == 66 && outcome.errorOutput.contains("cannot tell"), "\(outcome.errorOutput)")
     }
 }

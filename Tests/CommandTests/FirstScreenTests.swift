@@ -18,7 +18,7 @@ import Testing
                 ["-C", directory.path, "PATH=\(tools):/usr/bin:/bin", "sh", "-c", line],
                 program: "/usr/bin/env"
             )
-            #expect(outcome.status == 0 && outcome.talk.isEmpty, "\(line): \(outcome.talk)")
+            #expect(outcome.status == 0 && outcome.errorOutput.isEmpty, "\(line): \(outcome.errorOutput)")
             last = outcome.output
         }
         // The last line lists the queues, one of which has the write.

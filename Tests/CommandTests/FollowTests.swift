@@ -15,7 +15,7 @@ import Testing
             follows
             ? try store.run("region follow", "--count", "1", "--exec", command)
             : try store.run("replay", "--region", "eu", "--once", "--exec", command)
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         try await beside { try FileHandle(forWritingTo: URL(fileURLWithPath: go)).write(contentsOf: Data("go\n".utf8)) }
         try await poll { FileManager.default.contents(atPath: status)?.isEmpty == false }
         #expect(try String(contentsOfFile: status, encoding: .utf8) == "0\n")

@@ -24,7 +24,7 @@ import Testing
         #expect(try entries() == 3)
         // Equal writes are duplicates; different writes with these identities would be refused.
         let again = try store.run("append", "--region", "eu", "--format", "jsonl", wide)
-        #expect(try object(again.lines.first ?? "")?["duplicates"] as? Int == 3, "\(again.talk)")
+        #expect(try object(again.lines.first ?? "")?["duplicates"] as? Int == 3, "\(again.errorOutput)")
     }
 
     @Test(
@@ -40,7 +40,7 @@ import Testing
     )
     func otherKinds(bytes: [UInt8], name: String) throws {
         let refused = try store.run("append", "--region", "eu", try file("input", Data(bytes)))
-        #expect(refused.status == 65 && refused.talk.contains(name), "\(refused.talk)")
+        #expect(refused.status == 65 && refused.errorOutput.contains(name), "\(refused.errorOutput)")
         #expect(try entries() == 0)
     }
 
@@ -50,7 +50,9 @@ import Testing
         let saved = store.directory.appending("rejected")
         let outcome = try store.run("append", "--region", "eu", "--skip-malformed", "--rejected", saved, input: input)
         #expect(outcome.status == 0)
-        for line in 2...4 { #expect(outcome.talk.contains("Line \(line) is skipped: "), "\(outcome.talk)") }
+        for line in 2...4 {
+            #expect(outcome.errorOutput.contains("Line \(line) is skipped: "), "\(outcome.errorOutput)")
+        }
         #expect(try String(contentsOfFile: saved, encoding: .utf8) == broken.map { $0 + "\n" }.joined())
         #expect(try entries() == 2)
         // append does not add to an existing file, and queues nothing in that case.
@@ -63,7 +65,7 @@ import Testing
             saved,
             input: ToolStore.lines(5...5)
         )
-        #expect(again.status == 73 && again.talk.contains("already"), "\(again.talk)")
+        #expect(again.status == 73 && again.errorOutput.contains("already"), "\(again.errorOutput)")
         #expect(try entries() == 2)
         #expect(try store.run("append", "--region", "eu", "--rejected", saved + "2", input: input).status == 64)
     }
@@ -71,37 +73,40 @@ import Testing
     @Test("append reports thousands of skipped lines in a few lines") func manySkipped() throws {
         let input = String(repeating: "no JSON\n", count: 5000) + ToolStore.lines(1...1)
         let outcome = try store.run("append", "--region", "eu", "--skip-malformed", input: input)
-        #expect(outcome.talk.contains("Line 1 is skipped: "))
-        #expect(outcome.talk.contains("Lines 2 to 5000 are skipped for the same reason"), "\(outcome.talk.prefix(500))")
-        #expect(outcome.talk.split(separator: "\n").count == 3)
+        #expect(outcome.errorOutput.contains("Line 1 is skipped: "))
+        #expect(
+            outcome.errorOutput.contains("Lines 2 to 5000 are skipped for the same reason"),
+            "\(outcome.errorOutput.prefix(500))"
+        )
+        #expect(outcome.errorOutput.split(separator: "\n").count == 3)
     }
 
     @Test("append does not skip a malformed object if other objects follow it on the same line") func hidden() throws {
         let objects = ToolStore.lines(1...3).split(separator: "\n")
         let input = "[\(objects[0]),\(objects[1].replacing("k2", with: "k\"2")),\(objects[2])]"
         let outcome = try store.run("append", "--region", "eu", "--skip-malformed", input: input)
-        #expect(outcome.status == 65 && outcome.talk.contains("Line 1, object 2: "), "\(outcome.talk)")
-        #expect(outcome.talk.contains("Its line has more objects after it"), "\(outcome.talk)")
+        #expect(outcome.status == 65 && outcome.errorOutput.contains("Line 1, object 2: "), "\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("Its line has more objects after it"), "\(outcome.errorOutput)")
     }
 
     @Test("append reports an array that is truncated") func cutOff() throws {
         let input = "[" + ToolStore.lines(1...2).replacing("}\n", with: "},\n")
         let outcome = try store.run("append", "--region", "eu", input: input)
-        #expect(outcome.status == 65 && outcome.talk.contains("is not closed"), "\(outcome.talk)")
+        #expect(outcome.status == 65 && outcome.errorOutput.contains("is not closed"), "\(outcome.errorOutput)")
     }
 
     @Test("append warns once of times in seconds, and names the line") func seconds() throws {
         let lines = ToolStore.lines(1...3).replacing("}", with: #","timestampMs":1797739200}"#)
         let outcome = try store.run("append", "--region", "eu", input: "\n" + lines)
-        #expect(outcome.status == 0 && outcome.talk.contains("Line 2: \"timestampMs\" seems to be in seconds"))
-        #expect(outcome.talk.split(separator: "\n").count == 1, "\(outcome.talk)")
+        #expect(outcome.status == 0 && outcome.errorOutput.contains("Line 2: \"timestampMs\" seems to be in seconds"))
+        #expect(outcome.errorOutput.split(separator: "\n").count == 1, "\(outcome.errorOutput)")
         let right = try store.run(
             "append",
             "--region",
             "eu",
             input: ToolStore.lines(4...5).replacing("}", with: #","timestampMs":1797739200000}"#)
         )
-        #expect(right.status == 0 && right.talk.isEmpty, "\(right.talk)")
+        #expect(right.status == 0 && right.errorOutput.isEmpty, "\(right.errorOutput)")
     }
 
     @Test("append acknowledges each line of a pipe, also an object that spans several lines") func pipe() throws {
@@ -130,9 +135,9 @@ import Testing
                 let words = verb.split(separator: " ").map(String.init)
                 let values = words[0] == "dump" ? [] : ["--values", "base64", "--format", format]
                 let printed = try Tool.run([words[0], store.path] + words.dropFirst() + values)
-                try #require(printed.status == 0, "\(verb): \(printed.talk)")
+                try #require(printed.status == 0, "\(verb): \(printed.errorOutput)")
                 let again = try store.run("append", "--region", "eu", "--format", "jsonl", input: printed.output)
-                #expect(again.status == 0, "\(verb): \(again.talk)")
+                #expect(again.status == 0, "\(verb): \(again.errorOutput)")
                 #expect(try object(again.lines.first ?? "")?["accepted"] as? Int == 0, "\(verb)")
             }
         }
@@ -154,11 +159,11 @@ import Testing
         for (name, bytes) in forms {
             let new = store.directory.appending("new-\(name)")
             let loaded = try Tool.run(["load", new, try file("dump-\(name)", bytes)])
-            #expect(loaded.status == 0, "\(name): \(loaded.talk)")
+            #expect(loaded.status == 0, "\(name): \(loaded.errorOutput)")
             #expect(try Tool.run(["diff", store.path, new]).status == 0, "\(name)")
         }
         let edited = Data(spread.joined(separator: "\n").replacing(#""key":"k2""#, with: #""key":"k3""#).utf8)
         let refused = try Tool.run(["load", store.directory.appending("edited"), try file("edited-dump", edited)])
-        #expect(refused.status == 65, "\(refused.talk)")
+        #expect(refused.status == 65, "\(refused.errorOutput)")
     }
 }

@@ -17,10 +17,10 @@ import Testing
         let store = try ToolStore()
         let input = line(1, "a", incarnation: nil) + "no JSON\n" + line(2, "b", incarnation: nil)
         let refused = try store.run("append", "--region", "eu", "--skip-malformed", input: input)
-        #expect(refused.status == 64 && refused.talk.contains("--incarnation"), "\(refused.talk)")
+        #expect(refused.status == 64 && refused.errorOutput.contains("--incarnation"), "\(refused.errorOutput)")
         #expect(try store.statistics("eu")["entries"] as? Int == 0)
         let taken = try store.run("append", "--region", "eu", "--skip-malformed", "--incarnation", "0", input: input)
-        #expect(taken.status == 0, "\(taken.talk)")
+        #expect(taken.status == 0, "\(taken.errorOutput)")
         #expect(try store.statistics("eu")["entries"] as? Int == 2)
     }
 
@@ -35,8 +35,8 @@ import Testing
             let refused = try Tool.run(["load", new], input: dump + behind)
             #expect(refused.status == 65)
             #expect(
-                refused.talk.contains("Line \(number) of the dump: it follows the trailer"),
-                "\(refused.talk)"
+                refused.errorOutput.contains("Line \(number) of the dump: it follows the trailer"),
+                "\(refused.errorOutput)"
             )
             #expect(!FileManager.default.fileExists(atPath: new))
         }
@@ -72,15 +72,21 @@ import Testing
         let store = try ToolStore()
         let conflict = try store.run("append", "--region", "eu", input: "\n" + line(1, "a") + "\n" + line(1, "b"))
         #expect(conflict.status == 65)
-        #expect(conflict.talk.contains("Line 4: It differs from line 2, but both are sequence 1"), "\(conflict.talk)")
+        #expect(
+            conflict.errorOutput.contains("Line 4: It differs from line 2, but both are sequence 1"),
+            "\(conflict.errorOutput)"
+        )
         // More incarnations of an origin than a queue remembers, each with one write.
         let lives = (1...600).map { line(7, "v", incarnation: $0) }.joined()
         #expect(try store.run("append", "--region", "eu", input: lives).status == 0)
         let old = try store.run("append", "--region", "eu", input: line(7, "v", incarnation: 600) + line(3, "v"))
         #expect(old.status == 1)
-        #expect(old.talk.contains("Line 2: Sequence 3 of 'us'"), "\(old.talk)")
-        #expect(!old.talk.contains("Write 1"), "\(old.talk)")
-        #expect(old.talk.contains("a greater sequence, or a greater incarnation, such as "), "\(old.talk)")
+        #expect(old.errorOutput.contains("Line 2: Sequence 3 of 'us'"), "\(old.errorOutput)")
+        #expect(!old.errorOutput.contains("Write 1"), "\(old.errorOutput)")
+        #expect(
+            old.errorOutput.contains("a greater sequence, or a greater incarnation, such as "),
+            "\(old.errorOutput)"
+        )
     }
 
     @Test("a write that no limit admits gets no advice to wait for room") func impossible() throws {
@@ -88,10 +94,13 @@ import Testing
         func refusal(_ limit: String...) throws -> String {
             try store.run("region limits", "--none", "eu")
             let set = try Tool.run(["region", "limits", store.path, "eu"] + limit)
-            try #require(set.status == 0, "\(set.talk)")
+            try #require(set.status == 0, "\(set.errorOutput)")
             let refused = try store.run("append", "--region", "eu", input: line(1, String(repeating: "v", count: 900)))
-            #expect(refused.status == 1 && !refused.talk.contains("acknowledge"), "\(limit): \(refused.talk)")
-            return refused.talk
+            #expect(
+                refused.status == 1 && !refused.errorOutput.contains("acknowledge"),
+                "\(limit): \(refused.errorOutput)"
+            )
+            return refused.errorOutput
         }
         #expect(try refusal("--entries", "0").contains("Raise the limit, which allows nothing"))
         #expect(try refusal("--bytes", "0").contains("Raise the limit, which allows nothing"))
@@ -119,12 +128,15 @@ import Testing
         process.waitUntilExit()
         let again = try Tool.run(["load", new], input: dump)
         #expect(again.status == 73)
-        #expect(again.talk.contains("was interrupted") && again.talk.contains("  rm -r \(new)"), "\(again.talk)")
+        #expect(
+            again.errorOutput.contains("was interrupted") && again.errorOutput.contains("  rm -r \(new)"),
+            "\(again.errorOutput)"
+        )
         // A kill during the very first write would leave an empty file.
         try Data().write(to: URL(fileURLWithPath: new + "/data.mdb"))
         let read = try Tool.run(["queues", new])
         #expect(read.status == 66)
-        #expect(read.talk.contains("After an interrupted load, restore or recovery"), "\(read.talk)")
+        #expect(read.errorOutput.contains("After an interrupted load, restore or recovery"), "\(read.errorOutput)")
         try FileManager.default.removeItem(atPath: new)
         #expect(try Tool.run(["load", new], input: dump).status == 0)
     }

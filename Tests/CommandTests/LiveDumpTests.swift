@@ -11,26 +11,26 @@ private struct StandingDump {
     let store: ToolStore
     private let process: Program
     private let pipe = Pipe()
-    private let talk: String
+    private let errorOutput: String
     private let begun: Data
 
     init(_ store: ToolStore) throws {
         self.store = store
-        talk = store.directory.appending("dump-talk")
-        try Data().write(to: URL(fileURLWithPath: talk))
+        errorOutput = store.directory.appending("dump-talk")
+        try Data().write(to: URL(fileURLWithPath: errorOutput))
         process = Tool.process(["dump", store.path])
         process.standardOutput = pipe
-        process.standardError = try FileHandle(forUpdating: URL(fileURLWithPath: talk))
+        process.standardError = try FileHandle(forUpdating: URL(fileURLWithPath: errorOutput))
         try process.run()
         begun = pipe.fileHandleForReading.readData(ofLength: 1)
     }
 
     /// Reads the rest of the output.
-    func end() throws -> (status: Int32, output: String, talk: String) {
+    func end() throws -> (status: Int32, output: String, errorOutput: String) {
         var output = begun
         while case let piece = pipe.fileHandleForReading.availableData, !piece.isEmpty { output += piece }
         let status = process.terminationStatus
-        let said = try String(contentsOfFile: talk, encoding: .utf8)
+        let said = try String(contentsOfFile: errorOutput, encoding: .utf8)
         return (status, String(decoding: output, as: UTF8.self), said)
     }
 }
@@ -54,17 +54,17 @@ private struct StandingDump {
         for option in options {
             let words = option.split(separator: " ").map(String.init)
             let outcome = try Tool.run(["region", words[0], store.path, "eu"] + words.dropFirst())
-            try #require(outcome.status == 0, "\(outcome.talk)")
+            try #require(outcome.status == 0, "\(outcome.errorOutput)")
         }
         try store.run("append", "--region", "eu", "--batch", "1", input: ToolStore.lines(1...10))
         return store
     }
 
     private func isRefused(_ dump: StandingDump, _ what: String) throws -> Bool {
-        let (status, output, talk) = try dump.end()
-        #expect(status == 75 && !output.contains("trailer"), "\(talk)")
-        #expect(talk.contains("eu") && talk.contains(what), "\(talk)")
-        #expect(talk.contains("--consistent") && talk.contains("holdfast backup"), "\(talk)")
+        let (status, output, errorOutput) = try dump.end()
+        #expect(status == 75 && !output.contains("trailer"), "\(errorOutput)")
+        #expect(errorOutput.contains("eu") && errorOutput.contains(what), "\(errorOutput)")
+        #expect(errorOutput.contains("--consistent") && errorOutput.contains("holdfast backup"), "\(errorOutput)")
         let loaded = dump.store.directory.appending("loaded")
         return try Tool.run(["load", loaded], input: output).status == 65
     }
@@ -73,7 +73,7 @@ private struct StandingDump {
         let store = try heldUp("replay --attempts-max 1 --exhausted park --batch-entries 1 --backoff-base 1ms")
         let dump = try StandingDump(store)
         let replayed = try store.run("replay", "--region", "eu", "--exec", "[ $HOLDFAST_FIRST -gt 3 ]", "--once")
-        #expect(try store.statistics("eu")["dead"] as? Int == 3, "\(replayed.talk)")
+        #expect(try store.statistics("eu")["dead"] as? Int == 3, "\(replayed.errorOutput)")
         #expect(try isRefused(dump, "dead letters"))
     }
 
@@ -81,7 +81,7 @@ private struct StandingDump {
         let store = try heldUp("limits --entries 10 --overflow dropOldest --yes")
         let dump = try StandingDump(store)
         let appended = try store.run("append", "--region", "eu", input: ToolStore.lines(11...14))
-        #expect(try store.statistics("eu")["dropped"] as? Int == 4, "\(appended.talk)")
+        #expect(try store.statistics("eu")["dropped"] as? Int == 4, "\(appended.errorOutput)")
         #expect(try isRefused(dump, "dropped"))
     }
 
@@ -107,8 +107,8 @@ private struct StandingDump {
         // The dump blocks in `ap`, so only `eu` is unread.
         try store.run("drain", "--region", "ap", "--max", "1")
         try store.run("append", "--region", "us", input: ToolStore.lines(1...5))
-        let (status, output, talk) = try dump.end()
-        try #require(status == 0, "\(talk)")
+        let (status, output, errorOutput) = try dump.end()
+        try #require(status == 0, "\(errorOutput)")
         let loaded = try loaded(store, output)
         #expect(loaded["ap"]?["entries"] == 40 && loaded["ap"]?["drained"] == 0 && loaded["us"]?["accepted"] == 0)
     }
@@ -116,7 +116,7 @@ private struct StandingDump {
     private func loaded(_ store: ToolStore, _ dump: String) throws -> [String: [String: Int]] {
         let path = store.directory.appending("loaded")
         let load = try Tool.run(["load", path], input: dump)
-        try #require(load.status == 0, "\(load.talk)")
+        try #require(load.status == 0, "\(load.errorOutput)")
         #expect(try Tool.run(["check", path, "--level", "full"]).status == 0)
         var numbers: [String: [String: Int]] = [:]
         for line in try Tool.run(["queues", path, "--format", "jsonl"]).lines {
@@ -147,8 +147,8 @@ private struct StandingDump {
         let before = try store.statistics("eu")
         let dump = try StandingDump(store)
         #expect(try store.run("ack", "--region", "eu", "--through", "\(through)").status == 0)
-        let (status, output, talk) = try dump.end()
-        try #require(status == 0, "\(talk)")
+        let (status, output, errorOutput) = try dump.end()
+        try #require(status == 0, "\(errorOutput)")
         let row = try #require(try loaded(store, output)["eu"])
         let sum = ["entries", "acknowledged", "lost"].reduce(0) { $0 + (row[$1] ?? 0) }
         #expect(sum == 300 && row["accepted"] == 300)

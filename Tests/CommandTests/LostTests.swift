@@ -63,7 +63,7 @@ import Testing
     @Test("holdfast lost prints nothing if nothing was lost, and refuses an unknown region") func nothing() throws {
         let store = try ToolStore()
         #expect(try store.run("lost", "--format", "jsonl").output.isEmpty)
-        #expect(try store.run("lost", "--format", "table").talk == "Nothing was lost.\n")
+        #expect(try store.run("lost", "--format", "table").errorOutput == "Nothing was lost.\n")
         #expect(try store.run("lost", "--region", "eu").status == 0)
         #expect(try store.run("lost", "--region", "mars").status == 64)
         #expect(try Tool.run(["lost", store.directory.appending("nope")]).status == 66)

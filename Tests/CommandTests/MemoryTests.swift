@@ -39,7 +39,7 @@ import Testing
         }
         await store.close()
         let outcome = try run(160 << 10, ["check", made.path, "--level", "full"])
-        #expect(outcome.status == 0 && !outcome.isSignalled, "\(outcome.talk)")
+        #expect(outcome.status == 0 && !outcome.isSignalled, "\(outcome.errorOutput)")
     }
 
     @Test("training a dictionary does not load every large value into memory") func samples() async throws {
@@ -52,7 +52,7 @@ import Testing
         await store.close()
         let copy = made.directory.appending("copy")
         let outcome = try run(160 << 10, ["compact", made.path, "--to", copy, "--train-dictionary"])
-        #expect(outcome.status == 0 && !outcome.isSignalled, "\(outcome.talk)")
+        #expect(outcome.status == 0 && !outcome.isSignalled, "\(outcome.errorOutput)")
         #expect(try Tool.run(["check", copy, "--level", "full"]).status == 0)
     }
 
@@ -66,7 +66,7 @@ import Testing
         await store.close()
         let copy = made.directory.appending("copy")
         let trained = try made.run("compact", "--to", copy, "--train-dictionary")
-        #expect(try object(trained.output)?["dictionary"] as? Int == 1, "\(trained.talk)")
+        #expect(try object(trained.output)?["dictionary"] as? Int == 1, "\(trained.errorOutput)")
         #expect(try Tool.run(["check", copy, "--level", "full"]).status == 0)
     }
 
@@ -90,7 +90,7 @@ import Testing
         let script =
             #""$@" > /dev/null & while now=$(grep VmHWM /proc/$!/status); do peak=$now; done; echo $peak; wait $!"#
         let outcome = try Tool.run(["-c", script, "sh", Tool.path()] + arguments, program: "/bin/sh")
-        try #require(outcome.status == 0, "\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
         return try #require(Int(outcome.output.filter(\.isNumber)))
     }
 }

@@ -24,7 +24,10 @@ import Testing
             #expect(outcome.status == 65, "\(verb)")
             let isBackward = verb.contains("--reverse") && blocks.count == 3
             let cut = verb.contains("--to") ? "\(blocks[0]) to \(blocks[0] + 4)" : isBackward ? "91 to 100" : first
-            #expect(outcome.talk.contains("eu") && outcome.talk.contains(cut), "\(verb): \(outcome.talk)")
+            #expect(
+                outcome.errorOutput.contains("eu") && outcome.errorOutput.contains(cut),
+                "\(verb): \(outcome.errorOutput)"
+            )
             let entries = outcome.lines.filter { $0.contains(#""sequence""#) }
             let whole = 100 - blocks.count * 10
             switch verb {
@@ -36,7 +39,10 @@ import Testing
         }
         for block in blocks {
             let got = try store.run("get", "--region", "eu", "--position", "\(block + 4)")
-            #expect(got.status == 65 && got.talk.contains("eu") && got.talk.contains("\(block + 4)"), "\(got.talk)")
+            #expect(
+                got.status == 65 && got.errorOutput.contains("eu") && got.errorOutput.contains("\(block + 4)"),
+                "\(got.errorOutput)"
+            )
         }
         #expect(try store.run("get", "--region", "eu", "--position", "35").status == 0)
         #expect(try store.run("get", "--region", "eu", "--position", "101").status == 66)
@@ -73,21 +79,21 @@ import Testing
         try store.remove(blocks, of: "eu")
         let new = store.directory.appending("new")
         let made = try store.run("recover", "--to", new)
-        try #require(try Tool.run(["check", new, "--level", "full"]).status == 0, "\(made.talk)")
+        try #require(try Tool.run(["check", new, "--level", "full"]).status == 0, "\(made.errorOutput)")
         let dump = try Tool.run(["dump", new])
-        #expect(dump.status == 0, "\(dump.talk)")
+        #expect(dump.status == 0, "\(dump.errorOutput)")
         let listed = try Tool.run(["records", new, "--region", "eu", "--format", "jsonl"])
-        #expect(listed.status == 0 && listed.lines.count == 100 - blocks.count * 10, "\(listed.talk)")
+        #expect(listed.status == 0 && listed.lines.count == 100 - blocks.count * 10, "\(listed.errorOutput)")
         #expect(try Tool.run(["queues", new]).status == 0)
         let loaded = store.directory.appending("loaded")
         let load = try Tool.run(["load", loaded], input: dump.output)
-        #expect(load.status == 0, "\(load.talk)")
+        #expect(load.status == 0, "\(load.errorOutput)")
         #expect(try Tool.run(["check", loaded, "--level", "full"]).status == 0)
         let same = try Tool.run(["diff", new, loaded])
-        #expect(same.status == 0, "\(same.output) \(same.talk)")
+        #expect(same.status == 0, "\(same.output) \(same.errorOutput)")
         // The complete store has the missing entries, and that is the only difference.
         let differing = try Tool.run(["diff", whole, new, "--region", "eu", "--format", "jsonl"])
-        #expect(differing.status == 1 && !differing.isSignalled, "\(differing.talk)")
+        #expect(differing.status == 1 && !differing.isSignalled, "\(differing.errorOutput)")
         let rows = try differing.lines.compactMap { try object($0) }.filter { $0["what"] as? String != "state" }
         #expect(rows.allSatisfy { $0["in"] as? String == "a" && $0["what"] as? String == "queued" }, "\(rows)")
         let missing = rows.flatMap { Array(($0["first"] as? Int ?? 0)...($0["last"] as? Int ?? 0)) }
@@ -95,7 +101,7 @@ import Testing
         // The position is recorded as lost: it is not there, and it was not received either.
         let got = try Tool.run(["get", new, "--region", "eu", "--position", "\(blocks[blocks.count - 1] + 1)"])
         #expect(got.status == 66)
-        if blocks[0] > 1 { #expect(got.talk.contains("holdfast lost"), "\(got.talk)") }
+        if blocks[0] > 1 { #expect(got.errorOutput.contains("holdfast lost"), "\(got.errorOutput)") }
     }
 
     @Test("diff keeps writes of other origins at their positions if an origin's sequences continue after a gap")
@@ -118,12 +124,12 @@ import Testing
         try other.run("append", "--region", "eu", input: line("us", 1))
         let outcome = try Tool.run(["diff", new, empty.path, "--region", "eu", "--format", "jsonl"])
         let rows = try outcome.lines.compactMap { try object($0) }.filter { $0["what"] as? String == "queued" }
-        #expect(rows.map { $0["first"] as? Int } == [1, 11], "\(outcome.output)\(outcome.talk)")
+        #expect(rows.map { $0["first"] as? Int } == [1, 11], "\(outcome.output)\(outcome.errorOutput)")
         #expect(rows.map { $0["firstPosition"] as? Int } == [1, 21])
         // Compared with a store that has no gap and is otherwise equal, no content differs.
         let differing = try Tool.run(["diff", whole, new, "--region", "eu", "--format", "jsonl"])
-        #expect(!differing.isSignalled && !differing.output.contains("content"), "\(differing.talk)")
+        #expect(!differing.isSignalled && !differing.output.contains("content"), "\(differing.errorOutput)")
         let another = try Tool.run(["diff", new, other.path, "--region", "eu", "--format", "jsonl"])
-        #expect(another.output.contains("content"), "\(another.talk)")
+        #expect(another.output.contains("content"), "\(another.errorOutput)")
     }
 }

@@ -27,7 +27,7 @@ import Testing
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
         try store.run("move", "--region", "eu", "--to-region", "ap", "--yes")
         let refused = try store.run("move", "--region", "ap", "--to-region", "eu", "--yes")
-        #expect(refused.status == 1 && refused.talk.contains("--as-new"), "\(refused.talk)")
+        #expect(refused.status == 1 && refused.errorOutput.contains("--as-new"), "\(refused.errorOutput)")
         #expect(try keys(store, "ap") == ["k1", "k2", "k3"])
         try store.run("move", "--region", "ap", "--to-region", "eu", "--as-new", "--yes")
         #expect(try keys(store, "ap") == [] && keys(store, "eu") == ["k1", "k2", "k3"])

@@ -7,10 +7,10 @@ import Testing
     @Test("the error for a moved store does not advise to create a new one at the old path") func advice() throws {
         let store = try ToolStore()
         let process = Tool.process(["append", store.path, "--region", "eu", "--print-acks", "--batch", "1"])
-        let (input, output, talk) = (Pipe(), Pipe(), Pipe())
+        let (input, output, errorOutput) = (Pipe(), Pipe(), Pipe())
         process.standardInput = input
         process.standardOutput = output
-        process.standardError = talk
+        process.standardError = errorOutput
         try process.run()
         input.fileHandleForWriting.write(Data(ToolStore.lines(1...1).utf8))
         // The store is open once the first write is acknowledged.
@@ -18,7 +18,7 @@ import Testing
         try FileManager.default.moveItem(atPath: store.path, toPath: store.path + "-moved")
         input.fileHandleForWriting.write(Data(ToolStore.lines(2...2).utf8))
         try input.fileHandleForWriting.close()
-        let said = String(decoding: talk.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
+        let said = String(decoding: errorOutput.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
         #expect(process.terminationStatus == 66, "\(said)")
         #expect(said.contains("ls -la") && !said.contains("holdfast init"), "\(said)")
     }

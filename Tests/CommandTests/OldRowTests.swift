@@ -25,16 +25,19 @@ import Testing
         ] {
             let outcome = try Tool.run([verb[0], store.path] + verb.dropFirst())
             #expect(outcome.status == 65, "\(verb)")
-            #expect(outcome.talk.contains("eu") && outcome.talk.contains("position 4"), "\(verb): \(outcome.talk)")
+            #expect(
+                outcome.errorOutput.contains("eu") && outcome.errorOutput.contains("position 4"),
+                "\(verb): \(outcome.errorOutput)"
+            )
             let count = outcome.lines.count { $0.contains(#""sequence""#) }
             #expect(count == (verb == ["queues"] ? 0 : verb.last == "2" ? 2 : 3), "\(verb)")
         }
         #expect(try store.run("queues").lines.count == 3)
         let got = try store.run("get", "--region", "eu", "--position", "9")
-        #expect(got.status == 65 && got.talk.contains("position 4"), "\(got.talk)")
+        #expect(got.status == 65 && got.errorOutput.contains("position 4"), "\(got.errorOutput)")
         #expect(try store.run("get", "--region", "eu", "--position", "2").status == 0)
         #expect(try store.run("records", "--region", "ap").status == 0)
         let watched = try store.run("queues", "--watch", "--count", "1", "--format", "table")
-        #expect(watched.output.contains("damaged"), "\(watched.output) \(watched.talk)")
+        #expect(watched.output.contains("damaged"), "\(watched.output) \(watched.errorOutput)")
     }
 }

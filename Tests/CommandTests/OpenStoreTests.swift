@@ -29,7 +29,7 @@ import Testing
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
         let (original, path) = (directory.appending("original"), directory.appending("store"))
         try StoreSetup.Content.worked.make(original)
-        let changes = VerbUse.all.filter { $0.kind == .changes && !$0.needsClosed }.map { ($0.command, $0.input) }
+        let changes = SubcommandUse.all.filter { $0.kind == .changes && !$0.needsClosed }.map { ($0.command, $0.input) }
         for (command, input) in changes + Self.refused {
             let words = command.split(separator: " ").map { $0 == "STORE" ? path : String($0) } + ["--format", format]
             var results: [(text: String, facts: StoreFacts)] = []
@@ -39,7 +39,7 @@ import Testing
                 let outcome = try Tool.run(words, input: input)
                 #expect(try service?.close() ?? true)
                 results.append(
-                    (Self.timeless("\(outcome.status)\n\(outcome.output)\(outcome.talk)"), try StoreFacts(path))
+                    (Self.timeless("\(outcome.status)\n\(outcome.output)\(outcome.errorOutput)"), try StoreFacts(path))
                 )
                 try FileManager.default.removeItem(atPath: path)
             }
@@ -67,7 +67,7 @@ import Testing
         ]
         for (verb, more, way) in ways {
             let outcome = try Tool.run([verb, store.path] + more + ["--wait", "0s"])
-            #expect(outcome.status == 75 && outcome.talk.contains(way), "\(verb): \(outcome.talk)")
+            #expect(outcome.status == 75 && outcome.errorOutput.contains(way), "\(verb): \(outcome.errorOutput)")
         }
         #expect(try service.close())
     }
@@ -79,13 +79,13 @@ import Testing
         let controller = try await RegionFailoverController.open(at: store.path, options: options)
         let path = store.path
         let refused = try await Tool.runBeside(["region", "pause", path, "eu", "--wait", "0s"])
-        #expect(refused.status == 75 && refused.talk.contains("control.sock"), "\(refused.talk)")
-        let (tool, talk) = (Tool.process(["region", "pause", path, "eu", "--wait", "10min"]), Pipe())
-        (tool.standardOutput, tool.standardError) = (Pipe(), talk)
+        #expect(refused.status == 75 && refused.errorOutput.contains("control.sock"), "\(refused.errorOutput)")
+        let (tool, errorOutput) = (Tool.process(["region", "pause", path, "eu", "--wait", "10min"]), Pipe())
+        (tool.standardOutput, tool.standardError) = (Pipe(), errorOutput)
         try tool.run()
-        let waiting = try await beside { talk.fileHandleForReading.availableData }
+        let waiting = try await beside { errorOutput.fileHandleForReading.availableData }
         #expect(String(decoding: waiting, as: UTF8.self).contains("waiting for the store"))
-        let server = ControlServer.start(in: path, beside: path + "/data.mdb", .silent) { OwnQueues(controller) }
+        let server = ControlServer.start(in: path, beside: path + "/data.mdb", .silent) { LocalQueues(controller) }
         try await until {
             !tool.isRunning
         } step: {
@@ -151,7 +151,7 @@ import Testing
             "queued: 2", "queued by a repeated call: 0", "concerns: ['paused: the database is moved']",
             #"delivered: 1 b'user:7' b'bl\xc3\xa5'"#, #"delivered: 2 b'\xff' b'\x00\n\xfe'"#, "refused: unknownRegion",
         ]
-        #expect(outcome.lines == wanted, "\(outcome.talk)")
+        #expect(outcome.lines == wanted, "\(outcome.errorOutput)")
         #expect(try store.statistics("eu")["acknowledged"] as? Int == 2 && service.close())
     }
 }

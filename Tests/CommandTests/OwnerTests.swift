@@ -50,7 +50,7 @@ struct OwnerTests {
         words.insert(store.path, at: 1)
         if words.last == "--to" { words.append(store.directory.appending("backup")) }
         let outcome = try Tool.run(words)
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(try foreign() == [])
     }
 
@@ -83,7 +83,7 @@ struct OwnerTests {
         let user = ["--reuid", "\(Self.service)", "--regid", "\(Self.service)", "--clear-groups", tool]
         for verb in [["init", parent + "/own", "--local", "us", "--regions", "us,eu"], ["queues", parent + "/own"]] {
             let outcome = try Tool.run(user + verb, program: "/usr/bin/setpriv")
-            #expect(outcome.status == 0, "\(outcome.talk)")
+            #expect(outcome.status == 0, "\(outcome.errorOutput)")
         }
     }
 
@@ -114,6 +114,6 @@ struct OwnerTests {
             user + ["ack", store.path, "--region", "eu", "--through", "1"],
             program: "/usr/bin/setpriv"
         )
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
     }
 }

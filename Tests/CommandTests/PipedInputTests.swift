@@ -43,8 +43,8 @@ import Testing
         // The filter prints nothing before the drain has ended, so it has the only copy of the writes.
         let outcome = try await shell("holdfast drain $S --region eu | tac | tac | holdfast append $S \(options)")
         #expect(
-            outcome.status != 0 && outcome.talk.contains("is saved in '\(store.directory.path)/"),
-            "\(outcome.talk)"
+            outcome.status != 0 && outcome.errorOutput.contains("is saved in '\(store.directory.path)/"),
+            "\(outcome.errorOutput)"
         )
         #expect(try queued("ap") + saved() == Array(1...1000))
     }
@@ -69,8 +69,8 @@ import Testing
             "holdfast drain $S --region eu | grep -v '\"k7\"' | holdfast append $S --region eu"
         )
         let wanted = (1...300).filter { $0 != 7 }
-        #expect(try (outcome.status, saved()) == (1, wanted), "\(outcome.talk)")
-        #expect(try await shell(String(try #require(outcome.talk.split(separator: "\n").last))).status == 0)
+        #expect(try (outcome.status, saved()) == (1, wanted), "\(outcome.errorOutput)")
+        #expect(try await shell(String(try #require(outcome.errorOutput.split(separator: "\n").last))).status == 0)
         #expect(try queued("eu") == wanted)
     }
 
@@ -95,7 +95,7 @@ import Testing
             try append.write(ToolStore.lines(round...round))
             try await poll { append.output.count { $0 == "\n" } == round }
             let replay = try await shell("holdfast replay $S --region eu --once --exec cat --wait 2min")
-            #expect(keys(in: replay.output) == [round], "\(replay.talk)")
+            #expect(keys(in: replay.output) == [round], "\(replay.errorOutput)")
         }
         #expect(try await append.end() == 0)
     }

@@ -29,15 +29,15 @@ import Testing
         // A pipe gets JSON, so standard error has the line for a person.
         let piped = try Tool.run(words)
         #expect(piped.status == 0 && piped.lines.count == 1)
-        #expect(piped.talk == "holdfast: \(line) --yes\n")
+        #expect(piped.errorOutput == "holdfast: \(line) --yes\n")
         // A program that asks for JSON also reads standard error.
         let json = try Tool.run(words + ["--format", "json"])
-        #expect(json.status == 0 && json.talk.isEmpty)
+        #expect(json.status == 0 && json.errorOutput.isEmpty)
         #expect(try state() == before)
 
         let next = try #require(table.lines.last?.components(separatedBy: ": holdfast ").last)
         let applied = try Tool.run(next.split(separator: " ").map(String.init))
-        #expect(applied.status == 0 && !applied.output.contains("Nothing was changed"), "\(applied.talk)")
+        #expect(applied.status == 0 && !applied.output.contains("Nothing was changed"), "\(applied.errorOutput)")
         #expect(try state() != before || command.hasPrefix("compact"))
     }
 }

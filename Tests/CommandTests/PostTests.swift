@@ -30,7 +30,7 @@ import Testing
     )
     func delivered(status: Int) throws {
         let outcome = try post("/\(status)", headers: "Authorization: Bearer secret\nX-Trace: 7\n")
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(try region.sequences() == Array(1...5))
         #expect(try queue().entries == 0)
         let request = try #require(try region.requests().first)
@@ -39,7 +39,7 @@ import Testing
         #expect(headers["content-type"] == "application/jsonl")
         #expect((headers["holdfast-epoch"], headers["holdfast-attempt"], headers["holdfast-member"]) == ("1", "1", nil))
         #expect((headers["authorization"], headers["x-trace"]) == ("Bearer secret", "7"))
-        #expect(!outcome.talk.contains("secret"))
+        #expect(!outcome.errorOutput.contains("secret"))
     }
 
     @Test(
@@ -50,7 +50,10 @@ import Testing
         try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")
         let outcome = try post("/\(status)")
         #expect(outcome.status == 1)
-        #expect(outcome.talk.contains("answered \(status), a redirect to \(region.address)/200."), "\(outcome.talk)")
+        #expect(
+            outcome.errorOutput.contains("answered \(status), a redirect to \(region.address)/200."),
+            "\(outcome.errorOutput)"
+        )
         #expect(try region.requests().allSatisfy { $0["path"] as? String == "/\(status)" })
         #expect(try queue() == (5, 0, false))
         // Only the address must be corrected.
@@ -77,8 +80,8 @@ import Testing
             "100ms"
         )
         let outcome = try post("/\(path)", "--give-up-after", "500ms")
-        #expect(outcome.status == 75, "\(outcome.talk)")
-        #expect(outcome.talk.contains("Could not be reached: "), "\(outcome.talk)")
+        #expect(outcome.status == 75, "\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("Could not be reached: "), "\(outcome.errorOutput)")
         #expect(try queue() == (5, 0, false))
     }
 
@@ -99,10 +102,10 @@ import Testing
         )
         let outcome = try post("/\(path)")
         #expect(
-            outcome.status == 1 && outcome.talk.contains("is paused: position 1 was refused 1 times"),
-            "\(outcome.talk)"
+            outcome.status == 1 && outcome.errorOutput.contains("is paused: position 1 was refused 1 times"),
+            "\(outcome.errorOutput)"
         )
-        #expect(outcome.talk.contains("/\(path) answered "), "\(outcome.talk)")
+        #expect(outcome.errorOutput.contains("/\(path) answered "), "\(outcome.errorOutput)")
         #expect(try queue() == (5, 0, true))
     }
 
@@ -113,13 +116,13 @@ import Testing
     func misconfigured(path: String, cause: String) throws {
         try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")
         let outcome = try post("/\(path)", "--give-up-after", "1s")
-        #expect(outcome.status == 75 && outcome.talk.contains(cause), "\(outcome.talk)")
+        #expect(outcome.status == 75 && outcome.errorOutput.contains(cause), "\(outcome.errorOutput)")
         #expect(try queue() == (5, 0, false))
     }
 
     @Test("replay --post waits for as long as the region's answer asks") func retryAfter() throws {
         let outcome = try post("/once", "--format", "json", "--verbose")
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(try region.sequences() == Array(1...5))
         // Without that request the next attempt would come within 5 ms.
         let marker = try FileManager.default.attributesOfItem(atPath: receiver.path + "/tried")
@@ -130,7 +133,7 @@ import Testing
 
     @Test("replay --post reads only as much of an answer as it needs") func endless() throws {
         let outcome = try post("/endless")
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(try region.sequences() == Array(1...5))
     }
 
@@ -142,7 +145,7 @@ import Testing
         // The region is the proxy for itself.
         let secure = region.address.replacing("http:", with: "https:")
         let tunnel = try Tool.run(arguments + [secure + "/200", "--give-up-after", "2s"], environment: proxies)
-        #expect(tunnel.status == 75, "\(tunnel.talk)")
+        #expect(tunnel.status == 75, "\(tunnel.errorOutput)")
         #expect(try queue().entries == 5)
         #expect(try Tool.run(arguments + [region.address + "/200"], environment: proxies).status == 0)
         #expect(try region.requests().contains { $0["method"] as? String == "CONNECT" })
@@ -154,10 +157,13 @@ import Testing
         let file = receiver.path + "/token"
         try Data("Authorization: Bearer secret\n".utf8).write(to: URL(fileURLWithPath: file))
         let outcome = try post("/token", "--headers", file, "--verbose")
-        #expect(outcome.status == 0 && !outcome.talk.contains("secret"), "\(outcome.talk)")
+        #expect(outcome.status == 0 && !outcome.errorOutput.contains("secret"), "\(outcome.errorOutput)")
         try Data("Authorization Bearer secret\n".utf8).write(to: URL(fileURLWithPath: file))
         let bad = try post("/token", "--headers", file)
-        #expect(bad.status == 64 && bad.talk.contains("Line 1 of ") && !bad.talk.contains("secret"), "\(bad.talk)")
+        #expect(
+            bad.status == 64 && bad.errorOutput.contains("Line 1 of ") && !bad.errorOutput.contains("secret"),
+            "\(bad.errorOutput)"
+        )
         #expect(try post("/token", "--headers", file + "-nope").status == 66)
     }
 
@@ -167,9 +173,12 @@ import Testing
         let text = "Content-Type: application/json\nX-Tag: a\nx-tag: b\nHoldfast-Epoch: 7\n"
         try Data(text.utf8).write(to: URL(fileURLWithPath: file))
         let outcome = try post("/typed", "--headers", file, headers: "content-type: text/plain\n")
-        #expect(outcome.status == 0, "\(outcome.talk)")
-        #expect(outcome.talk.contains("The header 'Holdfast-Epoch' is not sent as given"), "\(outcome.talk)")
-        #expect(!outcome.talk.contains("Content-Type"), "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
+        #expect(
+            outcome.errorOutput.contains("The header 'Holdfast-Epoch' is not sent as given"),
+            "\(outcome.errorOutput)"
+        )
+        #expect(!outcome.errorOutput.contains("Content-Type"), "\(outcome.errorOutput)")
         let headers = try #require(try region.requests().first?["headers"] as? [String: String])
         #expect((headers["x-tag"], headers["holdfast-epoch"]) == ("a, b", "1"))
     }
@@ -180,8 +189,11 @@ import Testing
         ] {
             let arguments = ["replay", receiver.store.path, "--region", "eu", "--once", "--post", address]
             let outcome = try Tool.run(arguments)
-            #expect(outcome.status == 64 && outcome.talk.contains("--post"), "'\(address)': \(outcome.talk)")
-            #expect(!outcome.talk.contains("secret"), "\(outcome.talk)")
+            #expect(
+                outcome.status == 64 && outcome.errorOutput.contains("--post"),
+                "'\(address)': \(outcome.errorOutput)"
+            )
+            #expect(!outcome.errorOutput.contains("secret"), "\(outcome.errorOutput)")
         }
         #expect(try queue().entries == 5)
         #expect(try post("/200", "--exec", "true").status == 64)

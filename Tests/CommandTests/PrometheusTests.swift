@@ -22,7 +22,7 @@ import Testing
     private func parse(_ text: String) throws -> [Sample] {
         let script = Tool.source("Tests/CommandTests/Scripts/read_metrics.py").path
         let read = try Tool.run([Tool.python, script], input: text, program: "/usr/bin/env")
-        try #require(read.status == 0, "\(read.talk)")
+        try #require(read.status == 0, "\(read.errorOutput)")
         return try read.lines.map { try JSONDecoder().decode(Sample.self, from: Data($0.utf8)) }
     }
 

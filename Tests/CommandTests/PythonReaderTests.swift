@@ -13,7 +13,7 @@ import Testing
     private func compare(_ store: ToolStore) throws {
         let script = Tool.source("Tests/CommandTests/Scripts/read_store.py").path
         let read = try Tool.run([Tool.python, script, store.path], program: "/usr/bin/env")
-        try #require(read.status == 0, "\(read.talk)")
+        try #require(read.status == 0, "\(read.errorOutput)")
         let dump = try store.run("dump", "--entries-only")
         #expect(dump.status == 0)
         #expect(read.lines.count == dump.lines.count)
@@ -21,7 +21,7 @@ import Testing
         let different = zip(read.lines, dump.lines).first { $0 != $1 }
         #expect(different?.0 == different?.1)
         let digest = try Tool.run([Tool.python, script, "--digest", store.path], program: "/usr/bin/env")
-        #expect(digest.status == 0, "\(digest.talk)")
+        #expect(digest.status == 0, "\(digest.errorOutput)")
         let printed = try #require(try object(try store.run("digest", "--format", "json").output)?["digest"] as? String)
         #expect(digest.lines == [printed])
     }
@@ -47,7 +47,7 @@ import Testing
                 ["append", directory.path, "--batch", "\(batch)"] + regions,
                 input: shuffled.joined(separator: "\n") + "\n"
             )
-            try #require(outcome.status == 0, "\(outcome.talk)")
+            try #require(outcome.status == 0, "\(outcome.errorOutput)")
             let queue = try directory.statistics("eu")
             let next = try #require(queue["nextPosition"] as? Int)
             let through = Int.random(in: 0..<next, using: &random)
@@ -57,7 +57,7 @@ import Testing
         let options = [[], ["--train-dictionary"], ["--level", "7"], ["--level", "1", "--train-dictionary"]]
         for more in [options.randomElement(using: &random) ?? [], ["--train-dictionary"]] {
             let compacted = try Tool.run(["compact", directory.path, "--in-place", "--yes"] + more)
-            try #require(compacted.status == 0, "\(compacted.talk)")
+            try #require(compacted.status == 0, "\(compacted.errorOutput)")
             let few = (2000..<2005).map { Self.line($0, seed: seed) }.joined(separator: "\n") + "\n"
             try directory.run("append", "--region", "ap", "--batch", "2", input: few)
             try compare(directory)

@@ -14,7 +14,7 @@ import Testing
             try store.run("append", "--region", "ap", input: ToolStore.lines(1...30)),
             try store.run("ack", "--region", "eu", "--through", "35"),
         ]
-        for change in changes { try #require(change.status == 0, "\(change.talk)") }
+        for change in changes { try #require(change.status == 0, "\(change.errorOutput)") }
         return store
     }
 
@@ -73,18 +73,18 @@ import Testing
         let before = try Self.contents(store.path)
         for (verb, said) in zip(verbs, said) {
             let outcome = try Self.bound(words(verb))
-            #expect(outcome.status == 0 && said.status == 0, "\(verb): \(outcome.talk)")
+            #expect(outcome.status == 0 && said.status == 0, "\(verb): \(outcome.errorOutput)")
             #expect(outcome.output == said.output, "\(verb)")
         }
         for verb in clocked {
             let outcome = try Self.bound(words(verb))
-            #expect(outcome.status == 0 && !outcome.output.isEmpty, "\(verb): \(outcome.talk)")
+            #expect(outcome.status == 0 && !outcome.output.isEmpty, "\(verb): \(outcome.errorOutput)")
         }
         #expect(try Self.bound(words(["ack", "--region", "eu", "--through", "36"])).status == 77)
         // A verb that writes a copy to another directory only reads in this one.
         for (verb, name) in [("compact", "compacted"), ("backup", "saved")] {
             let made = try Self.bound(words([verb, "--to", store.directory.appending(name)]))
-            #expect(made.status == 0, "\(verb): \(made.talk)")
+            #expect(made.status == 0, "\(verb): \(made.errorOutput)")
         }
         #expect(try Self.contents(store.path) == before)
     }

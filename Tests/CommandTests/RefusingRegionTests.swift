@@ -21,7 +21,7 @@ import Testing
         for words in [
             "refused 4 different writes in a row", "token expired", "holdfast dlq retry", "holdfast region resume",
         ] {
-            #expect(outcome.talk.contains(words), "\(outcome.talk)")
+            #expect(outcome.errorOutput.contains(words), "\(outcome.errorOutput)")
         }
         let queue = try store.statistics("eu")
         #expect((queue["entries"] as? Int, queue["dead"] as? Int) == (296, 4))

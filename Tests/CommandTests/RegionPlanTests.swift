@@ -25,7 +25,7 @@ import Testing
         let next = try #require(table.last)
         #expect(next == plan["next"] as? String)
         let done = try Tool.run(next.split(separator: " ").dropFirst().map(String.init) + ["--format", "json"])
-        let result = try #require(try object(done.output), "\(done.talk)")
+        let result = try #require(try object(done.output), "\(done.errorOutput)")
         #expect(result["promoted"] as? String == "ap")
         #expect((result["missing"] as? [String: Any])?["entries"] as? Int == 0)
     }
@@ -36,13 +36,16 @@ import Testing
         while controller.statuses.contains(where: { $0.state == .healthy }) { try await controller.tick() }
         await controller.close()
         let refused = try store.run("region fail", "us")
-        #expect(refused.status == 1 && refused.talk.contains("holdfast region plan \(store.path)"), "\(refused.talk)")
+        #expect(
+            refused.status == 1 && refused.errorOutput.contains("holdfast region plan \(store.path)"),
+            "\(refused.errorOutput)"
+        )
         let next = try #require(try store.run("region plan", "--format", "table").lines.last)
         #expect(next == "holdfast region heartbeat \(store.path) --region ap")
         #expect(try store.run("region fail", "us", "--to", "eu").status == 1)
         #expect(try store.run("region fail", "us", "--force").status == 64)
         let forced = try store.run("region fail", "us", "--to", "eu", "--force")
-        #expect(try object(forced.output)?["promoted"] as? String == "eu", "\(forced.talk)")
+        #expect(try object(forced.output)?["promoted"] as? String == "eu", "\(forced.errorOutput)")
     }
 
     @Test("init can name the first primary, if the service runs in another region") func firstPrimary() throws {
@@ -50,6 +53,6 @@ import Testing
         #expect(try object(try store.run("region plan").output)?["actingPrimary"] as? String == "eu")
         #expect(try ToolStore().run("region plan").output.contains(#""actingPrimary":"us""#))
         let unknown = try Tool.run(["init", store.path + "-2", "--local", "us", "--regions", "us", "--primary", "eu"])
-        #expect(unknown.status == 64 && unknown.talk.contains("first primary 'eu'"), "\(unknown.talk)")
+        #expect(unknown.status == 64 && unknown.errorOutput.contains("first primary 'eu'"), "\(unknown.errorOutput)")
     }
 }

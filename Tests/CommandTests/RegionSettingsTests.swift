@@ -13,7 +13,7 @@ import Testing
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...50))
         let set = try store.run("region limits", "eu", "--entries", "100", "--bytes", "64MiB", "--share", "40")
-        #expect(set.status == 0, "\(set.talk)")
+        #expect(set.status == 0, "\(set.errorOutput)")
         try store.run("region limits", "eu", "--age", "2h")
         var row = try limits(store, "eu")
         #expect(row["limitEntries"] as? Int == 100)
@@ -96,8 +96,11 @@ import Testing
     @Test("region limits says that dropOldest has no effect without a limit") func unlimited() throws {
         let store = try ToolStore()
         let outcome = try store.run("region limits", "eu", "--overflow", "dropOldest")
-        #expect(outcome.status == 0 && outcome.talk.contains("has no limit, so nothing is dropped"), "\(outcome.talk)")
-        #expect(try store.run("region limits", "eu", "--overflow", "dropOldest", "--age", "1d").talk.isEmpty)
+        #expect(
+            outcome.status == 0 && outcome.errorOutput.contains("has no limit, so nothing is dropped"),
+            "\(outcome.errorOutput)"
+        )
+        #expect(try store.run("region limits", "eu", "--overflow", "dropOldest", "--age", "1d").errorOutput.isEmpty)
     }
 
     @Test(
@@ -124,13 +127,13 @@ import Testing
             """
         let arguments = ["-c", script, "sh", directory.path, Tool.path(), directory.appending("disk")]
         let outcome = try MountedDisk.tmpfs.run(in: directory.path, "/bin/sh", arguments, input: lines.joined())
-        #expect(outcome.lines == ["1", "0", "0"], "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.lines == ["1", "0", "0"], "\(outcome.output)\(outcome.errorOutput)")
     }
 
     /// The number of entries that a plan drops from each queue.
     private func plannedDrops(_ outcome: Tool.Outcome) throws -> [String: Int] {
         let plan = try object(outcome.output)?["plan"] as? [String: Any]
-        let drops = try #require(plan?["drops"] as? [[String: Any]], "\(outcome.output)\(outcome.talk)")
+        let drops = try #require(plan?["drops"] as? [[String: Any]], "\(outcome.output)\(outcome.errorOutput)")
         var entries: [String: Int] = [:]
         for row in drops { entries[try #require(row["region"] as? String)] = row["entries"] as? Int }
         return entries
@@ -145,7 +148,7 @@ import Testing
         ]
         for (text, bytes) in sizes {
             let outcome = try store.run("region limits", "eu", "--bytes=\(text)")
-            #expect(outcome.status == (bytes == nil ? 64 : 0), "\(text): \(outcome.talk)")
+            #expect(outcome.status == (bytes == nil ? 64 : 0), "\(text): \(outcome.errorOutput)")
             if let bytes { #expect(try limits(store, "eu")["limitBytes"] as? Int == bytes, "\(text)") }
         }
         let lengths: [(String, Int?)] = [
@@ -154,7 +157,7 @@ import Testing
         ]
         for (text, milliseconds) in lengths {
             let outcome = try store.run("region limits", "eu", "--age=\(text)")
-            #expect(outcome.status == (milliseconds == nil ? 64 : 0), "\(text): \(outcome.talk)")
+            #expect(outcome.status == (milliseconds == nil ? 64 : 0), "\(text): \(outcome.errorOutput)")
             if let milliseconds { #expect(try limits(store, "eu")["limitAgeMs"] as? Int == milliseconds, "\(text)") }
         }
     }
@@ -209,12 +212,12 @@ import Testing
             ("replay", ["eu", "--exhausted", "skip"]), ("replay", ["eu", "--batch-bytes", "none"]),
         ] {
             let outcome = try Tool.run(["region", verb, store.path] + arguments)
-            #expect(outcome.status == 64, "\(verb) \(arguments): \(outcome.talk)")
+            #expect(outcome.status == 64, "\(verb) \(arguments): \(outcome.errorOutput)")
         }
         try store.run("region limits", "eu", "--share", "70")
         let share = try store.run("region limits", "ap", "--share", "40")
         #expect(share.status == 64)
-        #expect(share.talk.contains("10 % too much"))
+        #expect(share.errorOutput.contains("10 % too much"))
         #expect(try limits(store, "ap")["sharePercent"] is NSNull)
     }
 }

@@ -10,11 +10,13 @@ import Testing
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: line(1, "a") + line(2, "b"))
         let again = try store.run("append", "--region", "eu", input: line(2, "b", #","timestampMs":7"#) + line(3, "c"))
-        #expect(again.status == 0 && again.output.contains(#""accepted":1,"duplicates":1"#), "\(again.talk)")
+        #expect(again.status == 0 && again.output.contains(#""accepted":1,"duplicates":1"#), "\(again.errorOutput)")
         let other = try store.run("append", "--region", "eu", input: line(4, "d") + line(2, "other"))
-        #expect(other.status == 65, "\(other.talk)")
-        #expect(other.talk.contains("Line 2: Sequence 2 of 'us', incarnation 0, is not the write that is queued"))
-        #expect(other.talk.contains("at position 2: its value differs. None of lines 1 to 2 was queued."))
+        #expect(other.status == 65, "\(other.errorOutput)")
+        #expect(
+            other.errorOutput.contains("Line 2: Sequence 2 of 'us', incarnation 0, is not the write that is queued")
+        )
+        #expect(other.errorOutput.contains("at position 2: its value differs. None of lines 1 to 2 was queued."))
         #expect(try store.statistics("eu")["entries"] as? Int == 3)
     }
 }

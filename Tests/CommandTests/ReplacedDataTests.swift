@@ -51,7 +51,7 @@ struct ReplacedDataTests {
     /// Appends writes with one commit for each.
     private static func append(_ range: ClosedRange<Int>, to store: ToolStore) throws {
         let outcome = try store.run("append", "--region", "eu", "--batch", "1", input: ToolStore.lines(range))
-        try #require(outcome.status == 0, "\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
     }
 
     /// Appends and acknowledges until LMDB has reused free pages, and checks the store.
@@ -78,7 +78,7 @@ struct ReplacedDataTests {
         try Self.append(1...(regions > 0 ? 3 : 14), to: store)
         let old = try Reader(store)
         let compacted = try store.run("compact", "--in-place", "--yes")
-        try #require(compacted.status == 0, "\(compacted.talk)")
+        try #require(compacted.status == 0, "\(compacted.errorOutput)")
         let new = try Reader(store)
         try Self.goOn(store, from: 20)
         #expect(try old.isUndisturbed())

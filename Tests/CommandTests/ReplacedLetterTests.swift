@@ -24,7 +24,7 @@ import Testing
     }
 
     private func error(_ outcome: Tool.Outcome) throws -> [String: Any] {
-        try #require(try object(outcome.talk)?["error"] as? [String: Any], "\(outcome.talk)")
+        try #require(try object(outcome.errorOutput)?["error"] as? [String: Any], "\(outcome.errorOutput)")
     }
 
     /// Runs a command that the tool has advised.
@@ -32,7 +32,7 @@ import Testing
         let words = command.split(separator: " ").map(String.init)
         #expect(words.first == "holdfast")
         let outcome = try Tool.run(Array(words.dropFirst()))
-        #expect(outcome.status == 0, "\(command): \(outcome.talk)")
+        #expect(outcome.status == 0, "\(command): \(outcome.errorOutput)")
     }
 
     @Test(
@@ -90,10 +90,10 @@ import Testing
         #expect(try receiver.run("cat > /dev/null", "--once").status == 0)
         let retried = try store.run("dlq retry", "--region", "eu", "--all")
         #expect(retried.status == 0)
-        #expect(retried.talk.contains("2 later writes have left the queue since"), "\(retried.talk)")
-        #expect(retried.talk.contains("'eu' now gets an older value"), "\(retried.talk)")
+        #expect(retried.errorOutput.contains("2 later writes have left the queue since"), "\(retried.errorOutput)")
+        #expect(retried.errorOutput.contains("'eu' now gets an older value"), "\(retried.errorOutput)")
         // Here, nothing has left the queue.
         let other = try broken(["a", "b", "c", "d", "e"]).store.run("dlq retry", "--region", "eu", "--all")
-        #expect(other.talk.isEmpty, "\(other.talk)")
+        #expect(other.errorOutput.isEmpty, "\(other.errorOutput)")
     }
 }

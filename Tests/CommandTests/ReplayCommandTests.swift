@@ -9,7 +9,7 @@ import Testing
         func dead(_ command: String, _ options: String...) throws -> Int? {
             let arguments = ["replay", receiver.store.path, "--region", "eu", "--once", "--give-up-after", "50ms"]
             let outcome = try Tool.run(arguments + ["--exec", command] + options)
-            #expect(outcome.status == 75, "\(command): \(outcome.talk)")
+            #expect(outcome.status == 75, "\(command): \(outcome.errorOutput)")
             return try receiver.store.statistics("eu")["dead"] as? Int
         }
         #expect(try dead("exit 255") == 0)
@@ -19,7 +19,7 @@ import Testing
         #expect(try dead("exit 3", "--unreachable-exit", "curl,3") == 0)
         // The exit code of `curl -f` for an HTTP error.
         let refused = try receiver.run("exit 22", "--once", "--unreachable-exit", "curl")
-        #expect(refused.talk.contains("Refused: "), "\(refused.talk)")
+        #expect(refused.errorOutput.contains("Refused: "), "\(refused.errorOutput)")
         #expect(try receiver.store.statistics("eu")["dead"] as? Int ?? 0 > 0)
         for codes in ["", "0", "256", "ssh", "7,,8"] {
             #expect(try receiver.run("true", "--once", "--unreachable-exit", codes).status == 64, "'\(codes)'")
@@ -36,8 +36,8 @@ import Testing
     func partlyRead(script: String) throws {
         let receiver = try CommandReceiver(1...17)
         let outcome = try receiver.run(script, "--once", "--verbose")
-        #expect(outcome.status == 0, "\(outcome.talk)")
-        #expect(outcome.talk.contains("it had read only 1 of 16 entries"), "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("it had read only 1 of 16 entries"), "\(outcome.errorOutput)")
         // Each entry arrives, because a batch of one entry is read completely.
         #expect(withoutRepetitions(try receiver.sequences()) == Array(1...17), "\(script)")
         #expect(try receiver.store.statistics("eu")["dead"] as? Int == 0)
@@ -47,12 +47,12 @@ import Testing
     func otherwiseRead() throws {
         let receiver = try CommandReceiver(1...40)
         let blocks = try receiver.run("dd bs=7 of=block status=none; cat block >> received", "--once")
-        #expect(blocks.status == 0 && !blocks.talk.contains("read "), "\(blocks.talk)")
+        #expect(blocks.status == 0 && !blocks.errorOutput.contains("read "), "\(blocks.errorOutput)")
         #expect(withoutRepetitions(try receiver.sequences()) == Array(1...40), "blocks")
         try receiver.store.run("append", "--region", "eu", input: ToolStore.lines(41...80))
         let named = try receiver.run("cat /dev/stdin >> named", "--once")
-        #expect(named.status == 0, "\(named.talk)")
+        #expect(named.status == 0, "\(named.errorOutput)")
         #expect(try receiver.sequences("named") == Array(41...80))
-        #expect(named.talk.ranges(of: "without reading its standard input").count == 1, "\(named.talk)")
+        #expect(named.errorOutput.ranges(of: "without reading its standard input").count == 1, "\(named.errorOutput)")
     }
 }

@@ -8,8 +8,12 @@ import Testing
     @Test("after a signal, a send that hangs gets five more seconds, and its entries stay queued") func hanging() throws
     {
         let receiver = try CommandReceiver(1...100)
-        let talk = Pipe()
-        let process = try receiver.start("sleep 1000 & echo $! > child; touch begun; wait", [], talk: talk)
+        let errorOutput = Pipe()
+        let process = try receiver.start(
+            "sleep 1000 & echo $! > child; touch begun; wait",
+            [],
+            errorOutput: errorOutput
+        )
         kill(process.processIdentifier, SIGTERM)
         process.waitUntilExit()
         // Docker kills a container ten seconds after the signal, and the replay needs a moment to end.
@@ -18,7 +22,7 @@ import Testing
         let child = try #require(Int32(try receiver.text("child").dropLast()))
         #expect(!CommandReceiver.isAlive(child))
         #expect(try receiver.store.statistics("eu")["entries"] as? Int == 100)
-        let text = String(decoding: talk.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
+        let text = String(decoding: errorOutput.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
         #expect(text.contains("100 entries are left") && !text.contains("--timeout"), "\(text)")
     }
 

@@ -66,7 +66,8 @@ import Testing
         let process = try receiver.start("touch begun; exit 75", [])
         let second = try receiver.run("cat > received", "--once")
         #expect(
-            second.status == 75 && second.talk.contains("Another 'holdfast replay' is already sending to region 'eu'")
+            second.status == 75
+                && second.errorOutput.contains("Another 'holdfast replay' is already sending to region 'eu'")
         )
         #expect(!receiver.has("received"))
         end(process)

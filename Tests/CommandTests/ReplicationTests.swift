@@ -25,9 +25,9 @@ struct ReplicationTests {
             try await d.eu.expectSoon { try await d.marked == ["eu"] }
             #expect(try await states(d) == ["ok", "needsResync", "ok"])
             let behind = try await run("replication check-source STORE ap --within 0s", d)
-            #expect(behind.status == 1 && behind.talk.contains("has not reached 2"))
+            #expect(behind.status == 1 && behind.errorOutput.contains("has not reached 2"))
             let marked = try await run("replication check-source STORE eu", d)
-            #expect(marked.status == 1 && marked.talk.contains("has no replicated data"))
+            #expect(marked.status == 1 && marked.errorOutput.contains("has no replicated data"))
             #expect(try await run("replication check-source STORE us --within 10m", d).status == 0)
             let doctor = try await run("doctor STORE", d)
             #expect(
@@ -64,8 +64,8 @@ struct ReplicationTests {
                 let made = try await beside {
                     try Tool.run(verb == "load" ? [verb, path] : [verb, d.path, "--to", path], input: dump)
                 }
-                #expect(made.status == 0, "\(verb): \(made.talk)")
-                let wal = try StoreReader.open(path).look { (view) throws(HoldfastError) in try view.wal() }
+                #expect(made.status == 0, "\(verb): \(made.errorOutput)")
+                let wal = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try view.wal() }
                 #expect(wal?.isStale == isStale, "\(verb)")
                 #expect(try await Tool.runBeside(["check", path, "--level", "full"]).status == 0, "\(verb)")
             }

@@ -19,7 +19,7 @@ import Testing
             try store.run("append", "--region", "eu", input: ToolStore.lines(number...number))
             let options = ["--region", "eu", "--once", "--give-up-after", "1min", "--headers", path]
             let outcome = try Tool.run(["replay", store.path, "--post", region.address + "/token"] + options)
-            try #require(outcome.status == 0, "variant \(number): \(outcome.talk)")
+            try #require(outcome.status == 0, "variant \(number): \(outcome.errorOutput)")
         }
         #expect(try !"\(region.requests() + region.probes())".contains("production"))
     }
@@ -75,7 +75,7 @@ import Testing
         let copy = store.directory.appending("copy")
         #expect(try Tool.run(["load", copy], input: rewritten.replacing("plain", with: "other")).status == 65)
         let loaded = try Tool.run(["load", copy], input: rewritten)
-        try #require(loaded.status == 0, "\(loaded.talk)")
+        try #require(loaded.status == 0, "\(loaded.errorOutput)")
         #expect(try ToolStore.regionDigests(copy) == ToolStore.regionDigests(store.path))
     }
 
@@ -90,7 +90,8 @@ import Testing
             input: String(repeating: #"{"key":"k","value":""}"# + "\n", count: 4)
         )
         #expect(
-            outcome.talk.contains("from line 3 on. Wait until") && outcome.talk.contains("'holdfast region limits'")
+            outcome.errorOutput.contains("from line 3 on. Wait until")
+                && outcome.errorOutput.contains("'holdfast region limits'")
         )
     }
 }

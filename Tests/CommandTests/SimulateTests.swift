@@ -38,7 +38,7 @@ import Testing
     @Test("simulate answers the golden scenario as recorded, byte for byte") func golden() throws {
         let outcome = try Tool.run(["simulate"], input: input.joined(separator: "\n\n  \n") + "\n")
         #expect(outcome.status == 0)
-        #expect(outcome.talk.isEmpty)
+        #expect(outcome.errorOutput.isEmpty)
         #expect(outcome.lines.count == output.count)
         for (index, pair) in zip(outcome.lines, output).enumerated() where pair.0 != pair.1 {
             Issue.record("line \(index + 1): \(input[index].prefix(200))\n  answer \(pair.0)\n  golden \(pair.1)")
@@ -158,7 +158,7 @@ import Testing
         let file = directory.appending("scenario")
         try Data(bytes).write(to: URL(fileURLWithPath: file))
         let outcome = try Tool.run(["simulate", file])
-        #expect(outcome.status == 0, "seed \(seed): \(outcome.talk)")
+        #expect(outcome.status == 0, "seed \(seed): \(outcome.errorOutput)")
         #expect(!outcome.isSignalled, "seed \(seed)")
         #expect(outcome.lines.count == count, "seed \(seed)")
         for line in outcome.lines {
@@ -232,7 +232,7 @@ import Testing
         let outcome = try Tool.run(["simulate", "/nowhere/scenario.jsonl"])
         #expect(outcome.status == 66)
         #expect(outcome.output.isEmpty)
-        #expect(outcome.talk.contains("/nowhere/scenario.jsonl"))
+        #expect(outcome.errorOutput.contains("/nowhere/scenario.jsonl"))
     }
 
     // MARK: JSON

@@ -39,7 +39,7 @@ import Testing
             try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
             try store.run("region pause", "eu")
             let outcome = try Tool.run(command.split(separator: " ").map { $0 == "S" ? store.path : String($0) })
-            #expect(outcome.status == 0, "\(outcome.talk)")
+            #expect(outcome.status == 0, "\(outcome.errorOutput)")
             return outcome.output.replacing(/Ms":[0-9]+|"storedBytes":[0-9]+/, with: "")
         }
         #expect(outputs[0] == outputs[1] && !outputs[0].isEmpty)

@@ -37,13 +37,13 @@ import Testing
             try state.content.make(directory.appending("store"))
         }
         let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })
-        let uses = VerbUse.all.filter { $0.command.contains("STORE") }
+        let uses = SubcommandUse.all.filter { $0.command.contains("STORE") }
         for (number, use) in Rounds.sample(uses, step: 4, offset: turn).enumerated() {
             try check(use, state, in: directory.appending("\(number)"), equal: directory.appending("store"))
         }
     }
 
-    private func check(_ use: VerbUse, _ state: StoreSetup, in directory: String, equal: String) throws {
+    private func check(_ use: SubcommandUse, _ state: StoreSetup, in directory: String, equal: String) throws {
         let comment: Comment = "\(state.testDescription): holdfast \(use.command)"
         let isFull = if case .onFullDisk = state.making { true } else { false }
         let paths = ["EQUAL": equal, "NEW": directory + "/new"]
@@ -54,7 +54,7 @@ import Testing
             use.needsClosed || Self.needFiles.contains(commands[0][0])
             ? 64 : isFull && use.needsRoom && use.kind == .changes ? 1 : nil
         var (after, status) = (state.content.facts, refusal ?? 0)
-        do throws(VerbUse.Refusal) { try use.effect(&after) } catch { status = refusal ?? error.status }
+        do throws(SubcommandUse.Refusal) { try use.effect(&after) } catch { status = refusal ?? error.status }
 
         try FileManager.default.createDirectory(
             atPath: directory + (isFull ? "" : "/disk"),
@@ -73,12 +73,12 @@ import Testing
             let (output, code) = (try text(directory + "/by-path"), try text(directory + "/status"))
             // By URL, doctor cannot examine the node's disk and the permissions of its files.
             if commands[0][0] != "doctor" {
-                #expect(VerbUse.lasting(outcome.output) == VerbUse.lasting(output), comment)
-                #expect("\(outcome.status)\n" == code, "\(comment): \(outcome.talk)")
+                #expect(SubcommandUse.lasting(outcome.output) == SubcommandUse.lasting(output), comment)
+                #expect("\(outcome.status)\n" == code, "\(comment): \(outcome.errorOutput)")
             }
             #expect(!outcome.output.isEmpty || output.isEmpty, comment)
         } else {
-            #expect(outcome.status == status, "\(comment): \(outcome.talk)")
+            #expect(outcome.status == status, "\(comment): \(outcome.errorOutput)")
         }
         let left = status == 0 && use.kind == .changes ? after : state.content.facts
         #expect(try StoreFacts(directory + "/left").differences(from: left) == [], comment)

@@ -19,9 +19,9 @@ import Testing
     @Test("the table has every verb of the tool") func complete() throws {
         let description = try Tool.run(["--experimental-dump-help"]).output
         let verbs = try JSONDecoder().decode(Description.self, from: Data(description.utf8)).command.verbs
-        let used = VerbUse.all.flatMap { $0.command.components(separatedBy: " | ") }.map { "holdfast \($0) " }
+        let used = SubcommandUse.all.flatMap { $0.command.components(separatedBy: " | ") }.map { "holdfast \($0) " }
         for verb in verbs where verb != "holdfast help" {
-            #expect(used.contains { $0.hasPrefix("\(verb) ") }, "the table of VerbUse lacks '\(verb)'")
+            #expect(used.contains { $0.hasPrefix("\(verb) ") }, "the table of SubcommandUse lacks '\(verb)'")
         }
     }
 
@@ -41,9 +41,9 @@ import Testing
         try state.content.make(directory.appending("equal"))
         // The states take turns, so that a quick run still uses each verb on a quarter of them.
         let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })
-        for (number, use) in Rounds.sample(VerbUse.all, step: 4, offset: turn).enumerated() {
+        for (number, use) in Rounds.sample(SubcommandUse.all, step: 4, offset: turn).enumerated() {
             let place = directory.appending("\(number)")
-            let cell = VerbCell(state: state, use: use, states: directory.path, facts: facts, directory: place)
+            let cell = SubcommandCell(state: state, use: use, states: directory.path, facts: facts, directory: place)
             do { try cell.check() } catch { Issue.record("\(cell.comment): \(error)") }
         }
     }

@@ -45,7 +45,7 @@ struct StoreFacts: Sendable {
 
     /// Reads the store at `path`.
     init(_ path: String) throws {
-        texts = try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        texts = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             let state = try StoreState(view)
             var texts = ["epoch": "\(state.machine.epoch)"]
             for (status, queue) in state.regions {

@@ -78,7 +78,7 @@ private func close(_ service: Service) throws { try #require(try service.close()
 
 private func run(_ arguments: [String], program: String = Tool.path()) throws {
     let outcome = try Tool.run(arguments, program: program)
-    try #require(outcome.status == 0, "\(arguments): \(outcome.talk)")
+    try #require(outcome.status == 0, "\(arguments): \(outcome.errorOutput)")
 }
 
 private func backUpAndRestore(_ store: String, to path: String) throws {

@@ -53,7 +53,7 @@ import Testing
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
         let recent = try store.run("records", "--since", "1h")
         #expect(recent.lines.count == 3)
-        #expect(recent.talk.contains("--since 1h means 20"))
+        #expect(recent.errorOutput.contains("--since 1h means 20"))
         #expect(try store.run("records", "--until", "1h").lines.isEmpty)
         #expect(try store.run("records", "--since", "2100-01-01").lines.isEmpty)
         let line = try #require(try object(try store.run("records", "--limit", "1").lines[0]))
@@ -61,7 +61,7 @@ import Testing
         // A time in seconds covers all entries of that second.
         #expect(try !store.run("records", "--since", "\(queued / 1000)", "--until", "\(queued / 1000)").lines.isEmpty)
         let plain = try store.run("records", "--since", "\(queued)", "--until", "\(queued)")
-        #expect(!plain.lines.isEmpty && plain.talk.isEmpty)
+        #expect(!plain.lines.isEmpty && plain.errorOutput.isEmpty)
         #expect(try store.run("records", "--since", "2026-02-30").status == 64)
         #expect(try store.run("records", "--since", "1h", "--until", "2h").status == 64)
     }

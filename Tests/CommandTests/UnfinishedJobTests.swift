@@ -32,8 +32,8 @@ import ToolOptions
         for verb in ["lost", "drain"] {
             let outcome = try store.run(verb, "--region", "eu", "--region=ap")
             #expect(
-                outcome.status == 64 && outcome.talk.contains("--region is given more than once"),
-                "\(outcome.talk)"
+                outcome.status == 64 && outcome.errorOutput.contains("--region is given more than once"),
+                "\(outcome.errorOutput)"
             )
         }
         #expect(try store.run("records", "--region", "eu", "--region", "ap").status == 0)

@@ -33,11 +33,11 @@ import Testing
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...1))
         let holder = try Service(holding: store.path)
         let waiting = Tool.process([verb[0], store.path] + verb[1...] + ["--wait", "5min"])
-        let talk = Pipe()
+        let errorOutput = Pipe()
         waiting.standardOutput = FileHandle.nullDevice
-        waiting.standardError = talk
+        waiting.standardError = errorOutput
         try waiting.run()
-        let said = String(decoding: talk.fileHandleForReading.availableData, as: UTF8.self)
+        let said = String(decoding: errorOutput.fileHandleForReading.availableData, as: UTF8.self)
         #expect(said.contains("waiting for the store"), "\(said)")
         #expect(said.contains("pid \(holder.processID)"), "\(said)")
         #expect(try holder.close())
@@ -51,7 +51,7 @@ import Testing
         for time in ["0s", "50ms"] {
             let outcome = try store.run("ack", "--region", "eu", "--through", "1", "--wait", time)
             #expect(outcome.status == 75)
-            #expect(outcome.talk.contains("pid \(holder.processID)"), "\(outcome.talk)")
+            #expect(outcome.errorOutput.contains("pid \(holder.processID)"), "\(outcome.errorOutput)")
         }
         #expect(try holder.close())
     }
@@ -60,11 +60,11 @@ import Testing
         let store = try ToolStore()
         let holder = try Service(holding: store.path)
         let waiting = Tool.process(["ack", store.path, "--region", "eu", "--through", "1", "--wait", "1h"])
-        let talk = Pipe()
-        waiting.standardError = talk
+        let errorOutput = Pipe()
+        waiting.standardError = errorOutput
         try waiting.run()
         // The message shows that the verb is waiting.
-        _ = talk.fileHandleForReading.availableData
+        _ = errorOutput.fileHandleForReading.availableData
         kill(waiting.processIdentifier, number)
         #expect(waiting.terminationReason == .uncaughtSignal && waiting.terminationStatus == number)
         #expect(try holder.close())

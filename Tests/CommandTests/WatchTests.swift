@@ -73,17 +73,17 @@ import Testing
         let other = try ToolStore()
         let away = store.directory.appending("away")
         let watcher = Tool.process(["queues", store.path, "--watch", "--interval", "100ms", "--format", "jsonl"])
-        let (output, talk) = (Pipe(), Pipe())
+        let (output, errorOutput) = (Pipe(), Pipe())
         watcher.standardOutput = output
-        watcher.standardError = talk
+        watcher.standardError = errorOutput
         try watcher.run()
         _ = output.fileHandleForReading.availableData
         try FileManager.default.moveItem(atPath: store.path, toPath: away)
-        var said = String(decoding: talk.fileHandleForReading.availableData, as: UTF8.self)
+        var said = String(decoding: errorOutput.fileHandleForReading.availableData, as: UTF8.self)
         #expect(said.contains("Not up to date: There is no store here"))
         try FileManager.default.moveItem(atPath: other.path, toPath: store.path)
         while !said.contains("The path has had another store since") {
-            said += String(decoding: talk.fileHandleForReading.availableData, as: UTF8.self)
+            said += String(decoding: errorOutput.fileHandleForReading.availableData, as: UTF8.self)
         }
         try output.fileHandleForReading.close()
         watcher.waitUntilExit()
@@ -123,7 +123,7 @@ import Testing
             program: "/usr/bin/env",
             environment: ["TERM": term, "LC_ALL": "C.UTF-8", "NO_COLOR": action == "resize" ? "1" : ""]
         )
-        try #require(outcome.status == 0, "\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
         return try JSONDecoder().decode(Ending.self, from: Data(outcome.output.utf8))
     }
 
@@ -170,7 +170,7 @@ import Testing
             row.needsResync = number == 8
             return QueueStatistics(RegionID(stringLiteral: "r\(number)"), row)
         }
-        let look = QueueLook(
+        let look = QueuesSnapshot(
             store: StoreID(high: 1, low: 2),
             epoch: 1,
             time: Timestamp(milliseconds: 0),

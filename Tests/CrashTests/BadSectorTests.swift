@@ -67,7 +67,7 @@ import Testing
     private func killed(in directory: TemporaryDirectory) throws -> String {
         let store = directory.appending("store")
         let made = try Tool.run(["init", store, "--local", "us", "--regions", "us,eu"])
-        try #require(made.status == 0, "\(made.talk)")
+        try #require(made.status == 0, "\(made.errorOutput)")
         let writer = Tool.process(
             ["append", store, "--region", "eu", "--batch", "1", "--print-acks"],
             environment: ["HOLDFAST_JOURNAL": "0:1048576"]

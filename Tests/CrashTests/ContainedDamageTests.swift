@@ -81,7 +81,9 @@ import Testing
         var numbers: [RegionID: UInt32] = [:]
         for region in Self.regions {
             queued[region] = try reader.entries(of: region)
-            numbers[region] = try reader.look { (view) throws(HoldfastError) in try view.regionRow(region)?.number }
+            numbers[region] = try reader.withSnapshot { (view) throws(HoldfastError) in
+                try view.regionRow(region)?.number
+            }
         }
         let damaged = try damage(path, &random)
         let check = try Tool.run(["check", path, "--level", "full", "--format", "json"])

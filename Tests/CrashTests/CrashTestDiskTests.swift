@@ -17,10 +17,10 @@ import Testing
         let directory = try TemporaryDirectory()
         let script = #""$0" crashtest "$1" --rounds 1 --seed 1; status=$?; ls "$1" >&2; exit $status"#
         let outcome = try run(disk, in: directory, script)
-        #expect(outcome.status == 0, "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.output)\(outcome.errorOutput)")
         #expect(outcome.output.contains(#""rounds":1,"#) && outcome.output.contains(#""violations":[]"#))
         // The only entry in the root directory of a new ext4.
-        #expect(outcome.talk == (disk == .ext4 ? "lost+found\n" : ""))
+        #expect(outcome.errorOutput == (disk == .ext4 ? "lost+found\n" : ""))
     }
 
     @Test(
@@ -35,11 +35,14 @@ import Testing
             "$0" crashtest "$1/new" --rounds 40 --seed 3; status=$?; ls "$1/new" >&2; exit $status
             """
         let outcome = try run(.tmpfs, in: directory, script)
-        #expect(outcome.status == 74, "\(outcome.output)\(outcome.talk)")
-        #expect(outcome.talk.contains("The disk is full, so the test has no result: "), "\(outcome.talk)")
-        #expect(outcome.talk.firstMatch(of: /Free [0-9]+ MiB on it/) != nil, "\(outcome.talk)")
+        #expect(outcome.status == 74, "\(outcome.output)\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("The disk is full, so the test has no result: "), "\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.firstMatch(of: /Free [0-9]+ MiB on it/) != nil, "\(outcome.errorOutput)")
         // The message is one line, and no files are left.
-        #expect(outcome.talk.split(separator: "\n", omittingEmptySubsequences: false).count == 2, "\(outcome.talk)")
+        #expect(
+            outcome.errorOutput.split(separator: "\n", omittingEmptySubsequences: false).count == 2,
+            "\(outcome.errorOutput)"
+        )
         #expect(outcome.output.isEmpty)
     }
 
@@ -49,12 +52,15 @@ import Testing
         let path = directory.appending("new")
         #expect(try Tool.run(["crashtest", path, "--rounds", "26", "--keep", "--seed", "5"]).status == 0)
         let refused = try Tool.run(["crashtest", path, "--rounds", "1"])
-        #expect(refused.status == 73 && refused.talk.contains("the stores of another crashtest"), "\(refused.talk)")
-        #expect(refused.talk.hasSuffix("  rm -r \(path)/1 \(path)/2\n"), "\(refused.talk)")
+        #expect(
+            refused.status == 73 && refused.errorOutput.contains("the stores of another crashtest"),
+            "\(refused.errorOutput)"
+        )
+        #expect(refused.errorOutput.hasSuffix("  rm -r \(path)/1 \(path)/2\n"), "\(refused.errorOutput)")
         try Data("mine".utf8).write(to: URL(fileURLWithPath: path + "/mine"))
         let foreign = try Tool.run(["crashtest", path, "--rounds", "1"])
-        #expect(foreign.status == 73 && foreign.talk.contains("is not empty"), "\(foreign.talk)")
-        #expect(!foreign.talk.contains("rm -r"))
+        #expect(foreign.status == 73 && foreign.errorOutput.contains("is not empty"), "\(foreign.errorOutput)")
+        #expect(!foreign.errorOutput.contains("rm -r"))
         #expect(try FileManager.default.contentsOfDirectory(atPath: path).sorted() == ["1", "2", "mine"])
     }
 }

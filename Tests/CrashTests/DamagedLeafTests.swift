@@ -95,7 +95,7 @@ import Testing
         let page = try damageLeaf(path)
         let outcome = try Tool.run([verb, path, "--to", directory.appending("copy")])
         #expect(outcome.status == 65, "\(outcome)")
-        #expect(outcome.talk.contains("page \(page)"), "\(outcome.talk)")
+        #expect(outcome.errorOutput.contains("page \(page)"), "\(outcome.errorOutput)")
         #expect(!FileManager.default.fileExists(atPath: directory.appending("copy")))
     }
 }

@@ -55,7 +55,7 @@ private struct KillTally {
             killed += 1
             perPoint[point, default: 0] += 1
         } else {
-            #expect(outcome.status == 0, "\(comment): \(outcome.output)\(outcome.talk)")
+            #expect(outcome.status == 0, "\(comment): \(outcome.output)\(outcome.errorOutput)")
             notReached += 1
         }
     }
@@ -274,7 +274,7 @@ private struct KillTally {
             #expect(try StoreCheck.run(site.store, level: .full).isClean, comment)
         case .damage, .leftover:
             let again = try site.run(life: 2)
-            #expect(again.status == 0, "\(comment): \(again.output)\(again.talk)")
+            #expect(again.status == 0, "\(comment): \(again.output)\(again.errorOutput)")
             try Self.expectNone(&verifier, comment)
         case .compact, .train:
             let source = try KillSite.digest(template.site(false).store)
@@ -282,7 +282,7 @@ private struct KillTally {
             let isNew = try Self.size(site) != Self.size(template.site(false))
             tally.note(isNew: isNew, at: point, of: site.scenario, comment)
             let again = try site.run(life: 2)
-            #expect(again.status == 0, "\(comment): \(again.output)\(again.talk)")
+            #expect(again.status == 0, "\(comment): \(again.output)\(again.errorOutput)")
             #expect(try KillSite.digest(site.store).whole == source.whole, comment)
             let names = try FileManager.default.contentsOfDirectory(atPath: site.store)
             #expect(Set(names).isSubset(of: ["LOCK", "data.mdb", "lock.mdb", "reserve"]), comment)
@@ -307,7 +307,7 @@ private struct KillTally {
             tally.note(isNew: isNew, at: point, of: site.scenario, comment)
             try? FileManager.default.removeItem(atPath: site.new)
             let again = try site.run(life: 2)
-            #expect(again.status == 0, "\(comment): \(again.output)\(again.talk)")
+            #expect(again.status == 0, "\(comment): \(again.output)\(again.errorOutput)")
             #expect(try KillSite.digest(site.new).whole == source.whole, comment)
         }
     }

@@ -57,7 +57,7 @@ import Testing
             if outcome.isSignalled { killed += 1 }
             #expect(
                 outcome.status == (outcome.isSignalled ? SIGKILL : 0),
-                "\(comment): \(outcome.output)\(outcome.talk)"
+                "\(comment): \(outcome.output)\(outcome.errorOutput)"
             )
             let violations = try verifier.verify()
             #expect(violations == [], comment)
@@ -78,7 +78,7 @@ import Testing
                 ["work", site.store, site.journal, "1", "1", "1", "leave"],
                 program: Tool.worker
             )
-            #expect(again.status == 0, "call \(number): \(again.output)\(again.talk)")
+            #expect(again.status == 0, "call \(number): \(again.output)\(again.errorOutput)")
         }
     }
 }

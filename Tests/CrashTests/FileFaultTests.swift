@@ -67,7 +67,7 @@ struct FileFault: Sendable, CustomTestStringConvertible {
     private func run(_ arguments: [String], _ environment: [String: String] = [:]) throws -> [String: Int] {
         let outcome = try Tool.run(arguments, program: Tool.worker, environment: environment)
         print("\(outcome.lines.first ?? "") [\(arguments.joined(separator: " "))]")
-        #expect(outcome.status == 0, "\(arguments): \(outcome.status), \(outcome.output)\(outcome.talk)")
+        #expect(outcome.status == 0, "\(arguments): \(outcome.status), \(outcome.output)\(outcome.errorOutput)")
         #expect(outcome.lines.last == "wrong: 0", "\(arguments): \(outcome.output)")
         let counts = outcome.lines.suffix(4).compactMap { line -> (String, Int)? in
             let parts = line.components(separatedBy: ": ")

@@ -24,12 +24,14 @@ import Testing
         let told = ["LD_PRELOAD": library, "STATFS": magic]
         let refused = try Tool.run(initialize, environment: told)
         #expect(refused.status != 0 && !refused.isSignalled)
-        #expect(refused.talk.contains("network file system (\(name))"), "\(refused.talk)")
+        #expect(refused.errorOutput.contains("network file system (\(name))"), "\(refused.errorOutput)")
         #expect(!FileManager.default.fileExists(atPath: store + "/data.mdb"))
         try #require(try Tool.run(initialize).status == 0)
         let line = #"{"origin":"us","incarnation":1,"sequence":1,"key":"k","value":"v"}"#
         let append = ["append", store, "--region", "eu"]
-        #expect(try Tool.run(append, input: line, environment: told).talk.contains("network file system (\(name))"))
+        #expect(
+            try Tool.run(append, input: line, environment: told).errorOutput.contains("network file system (\(name))")
+        )
         #expect(try Tool.run(append, input: line).status == 0)
     }
 
@@ -44,7 +46,7 @@ import Testing
         ]
         let work = ["work", store, directory.appending("promises"), "1", "0", "40", "leave"]
         let outcome = try Tool.run(work, program: Tool.worker, environment: environment)
-        #expect(outcome.isSignalled == isMade, "the worker is killed when it makes a journal: \(outcome.talk)")
+        #expect(outcome.isSignalled == isMade, "the worker is killed when it makes a journal: \(outcome.errorOutput)")
     }
 
     @Test(
@@ -57,8 +59,8 @@ import Testing
             | "$2" append "$1/whole/store" --region eu --incarnation 1 && "$2" check "$1/whole/store" --level deep
             """
         let outcome = try Self.onOverlay(directory, verbs)
-        #expect(outcome.status == 0, "\(outcome.talk)")
-        #expect(outcome.talk.contains("is on overlayfs. Move it to a separate volume"))
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("is on overlayfs. Move it to a separate volume"))
     }
 
     @Test(
@@ -68,8 +70,8 @@ import Testing
     func ledgerOnOverlay() throws {
         let receive = #"printf 'us 1 1\n.\n' | "$3" receive "$1/whole/ledger""#
         let outcome = try Self.onOverlay(directory, receive)
-        #expect(outcome.status == 0 && outcome.lines == ["R", "A 1"], "\(outcome.output)\(outcome.talk)")
-        #expect(outcome.talk.contains("/whole/ledger' is on overlayfs. Move it to a separate volume"))
+        #expect(outcome.status == 0 && outcome.lines == ["R", "A 1"], "\(outcome.output)\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("/whole/ledger' is on overlayfs. Move it to a separate volume"))
     }
 
     /// Runs a script in a new mount namespace with an overlay at `$1/whole`; `$2` is the tool, `$3` the worker.
@@ -92,7 +94,7 @@ import Testing
     private static let overlayRefusal: String? = {
         do {
             let outcome = try onOverlay(TemporaryDirectory(), "true")
-            return outcome.status == 0 ? nil : outcome.talk.trimmingCharacters(in: .whitespacesAndNewlines)
+            return outcome.status == 0 ? nil : outcome.errorOutput.trimmingCharacters(in: .whitespacesAndNewlines)
         } catch {
             return "\(error)"
         }

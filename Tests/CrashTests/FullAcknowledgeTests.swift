@@ -16,7 +16,7 @@ import Testing
             Tool.worker,
             ["full", place + "/store", "\(seed)", "\(count)", isFilledByOthers ? place + "/filler" : "none"]
         )
-        let comment: Comment = "\(disk), seed \(seed): \(outcome.output)\(outcome.talk)"
+        let comment: Comment = "\(disk), seed \(seed): \(outcome.output)\(outcome.errorOutput)"
         print("\(disk), filled by \(isFilledByOthers ? "others too" : "the store"): \(outcome.lines.first ?? "")")
         #expect(outcome.status == 0, comment)
         #expect(outcome.lines.count == 1, comment)
@@ -55,6 +55,6 @@ import Testing
         let place = directory.appending("disk")
         let arguments = ["journal", place + "/store", place + "/filler"]
         let outcome = try MountedDisk.tmpfs.run(in: directory.path, Tool.worker, arguments)
-        #expect(outcome.lines == ["delivered through 1300"], "\(outcome.talk)")
+        #expect(outcome.lines == ["delivered through 1300"], "\(outcome.errorOutput)")
     }
 }

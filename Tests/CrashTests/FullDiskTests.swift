@@ -65,7 +65,7 @@ private enum SmallDisk {
             head -n 5 '\(input)' | $tool append "$store" --region eu --incarnation 99 > /dev/null 2> '\(disk)/../error'; echo "again $?"; cat '\(disk)/../error' >&2
             """
         let outcome = try SmallDisk.run(disk, script)
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         var held: UInt64 = 0
         for line in outcome.lines.dropLast() {
             let words = line.split(separator: " ").map(String.init)
@@ -74,11 +74,11 @@ private enum SmallDisk {
             let acknowledged = try #require(UInt64(words[1]))
             let through = try #require(UInt64(words[2]))
             #expect(acknowledged <= through, "an acknowledged write is not there: \(line)")
-            #expect(words[3] == "0", "an acknowledgement failed: \(outcome.output)\(outcome.talk)")
+            #expect(words[3] == "0", "an acknowledgement failed: \(outcome.output)\(outcome.errorOutput)")
             #expect(words[4] == "0", "the check found damage: \(line)")
             held = max(held, through)
         }
         #expect(held > 2000)
-        #expect(outcome.lines.last == "again 0", "\(outcome.talk)")
+        #expect(outcome.lines.last == "again 0", "\(outcome.errorOutput)")
     }
 }

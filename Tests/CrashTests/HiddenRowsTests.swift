@@ -78,7 +78,7 @@ import Testing
     private func store(_ directory: TemporaryDirectory, _ kind: String = "short") throws -> String {
         let path = directory.appending("store")
         let made = try Tool.run(["structure", "make", kind, path], program: Tool.worker)
-        try #require(made.status == 0, "\(made.talk)")
+        try #require(made.status == 0, "\(made.errorOutput)")
         return path
     }
 
@@ -95,7 +95,7 @@ import Testing
         for verb in loss.verbs {
             let outcome = try run(verb, path)
             #expect(outcome.status == 65, "\(verb): \(outcome)")
-            let said = outcome.talk + (verb[0] == "check" ? outcome.output : "")
+            let said = outcome.errorOutput + (verb[0] == "check" ? outcome.output : "")
             if let region = loss.region { #expect(said.contains("'\(region)'"), "\(verb): \(said)") }
         }
         let error = await #expect(throws: HoldfastError.self) {
@@ -108,7 +108,8 @@ import Testing
     @Test("recover restores all rows of a page whose header counts too few") func recovered() async throws {
         let directory = try TemporaryDirectory()
         let path = try store(directory)
-        let right = try StoreReader.open(path).look { (view) throws(HoldfastError) in try StoreDigest(view) }.whole
+        let right = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
+            .whole
         let whole = try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb"))
         let file = try PageFile(File(path + "/data.mdb", O_RDONLY))
         let leaves = try PageWalk(file, try file.newestMeta(), .trees).leaves
@@ -128,7 +129,9 @@ import Testing
                 let new = directory.appending("\(page)-\(bit)")
                 let report = try StoreRecover.run(path, to: new, now: Timestamp(milliseconds: 5_000_000))
                 #expect(report.isComplete, "\(table), bit \(bit): \(report)")
-                let found = try StoreReader.open(new).look { (view) throws(HoldfastError) in try StoreDigest(view) }
+                let found = try StoreReader.open(new).withSnapshot { (view) throws(HoldfastError) in
+                    try StoreDigest(view)
+                }
                 #expect(found.whole == right, "\(table), bit \(bit)")
             }
         }

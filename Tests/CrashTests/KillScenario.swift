@@ -91,7 +91,7 @@ struct KillSite: Sendable {
         let log = directory.appending("visits")
         for life in (scenario.makesStore ? 0 : 1)...1 as ClosedRange<UInt64> {
             let outcome = try run(life: life, log: log)
-            try #require(outcome.status == 0, "\(scenario): \(outcome.output)\(outcome.talk)")
+            try #require(outcome.status == 0, "\(scenario): \(outcome.output)\(outcome.errorOutput)")
         }
         let names = try String(contentsOfFile: log, encoding: .utf8).split(separator: "\n")
         var visits: [FaultPoint: Int] = [:]
@@ -100,7 +100,7 @@ struct KillSite: Sendable {
     }
 
     static func digest(_ path: String) throws -> StoreDigest {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in try StoreDigest(view) }
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
     }
 }
 

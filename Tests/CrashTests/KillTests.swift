@@ -155,7 +155,7 @@ import Testing
         let report = try StoreCheck.run(store, level: .full)
         #expect(report.findings == [], comment)
         let reader = try StoreReader.open(store)
-        return try reader.look { (view) throws(HoldfastError) in
+        return try reader.withSnapshot { (view) throws(HoldfastError) in
             guard let row = try view.regionRow("eu") else { throw HoldfastError(code: .damaged, message: "no region") }
             var next: UInt64 = 1
             let codec = reader.codec

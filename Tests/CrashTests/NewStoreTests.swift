@@ -79,7 +79,7 @@ private struct Site {
         let made = try Tool.run(second.arguments(site.sources[1], site.new))
         kill(waiting.processIdentifier, SIGCONT)
         waiting.waitUntilExit()
-        #expect(made.status == 0 && waiting.terminationReason == .exit, "\(made.talk)")
+        #expect(made.status == 0 && waiting.terminationReason == .exit, "\(made.errorOutput)")
         #expect([73, 75].contains(waiting.terminationStatus), "\(waiting.terminationStatus)")
         #expect(try Tool.run(["check", site.new, "--level", "deep"]).status == 0)
         let expected = second == .create ? "" : try site.entries(site.sources[1])
@@ -96,7 +96,7 @@ private struct Site {
         let holder = try site.start(first, site.sources[0], stoppingAt: 2)
         #expect(holder.isRunning)
         let refused = try Tool.run(second.arguments(site.sources[1], site.new))
-        #expect(refused.status == 75, "\(refused.status): \(refused.talk)")
+        #expect(refused.status == 75, "\(refused.status): \(refused.errorOutput)")
         #expect(try FileManager.default.contentsOfDirectory(atPath: site.new) == ["LOCK"])
         kill(holder.processIdentifier, SIGCONT)
         holder.waitUntilExit()
@@ -118,8 +118,8 @@ private struct Site {
         for place in [site.new, other] {
             let outcome = try Tool.run(["load", place, cut])
             #expect(
-                outcome.status == 65 && outcome.talk.contains("The incomplete store was removed"),
-                "\(outcome.talk)"
+                outcome.status == 65 && outcome.errorOutput.contains("The incomplete store was removed"),
+                "\(outcome.errorOutput)"
             )
         }
         #expect(try FileManager.default.contentsOfDirectory(atPath: site.new) == [])
@@ -137,7 +137,10 @@ private struct Site {
         let lock = URL(fileURLWithPath: site.new + "/LOCK")
         try Data("pid 1, start 1, boot b, host h\na store is here\n".utf8).write(to: lock)
         let refused = try Tool.run(Maker.restore.arguments(site.sources[0], site.new))
-        #expect(refused.status == 73 && refused.talk.contains("its data.mdb is missing"), "\(refused.talk)")
+        #expect(
+            refused.status == 73 && refused.errorOutput.contains("its data.mdb is missing"),
+            "\(refused.errorOutput)"
+        )
         try Data("pid 1, start 1, boot b, host h\n".utf8).write(to: lock)
         #expect(try Tool.run(Maker.restore.arguments(site.sources[0], site.new)).status == 0)
         #expect(try site.entries(site.new) == site.entries(site.sources[0]))
@@ -151,12 +154,12 @@ private struct Site {
             let outcome = try Tool.run(maker.arguments(site.sources[0], site.sources[0] + "/sub"))
             #expect(
                 outcome.status == 73
-                    && outcome.talk.contains("the directory of a store, which must not have other files"),
+                    && outcome.errorOutput.contains("the directory of a store, which must not have other files"),
                 "\(maker)"
             )
             let nowhere = try Tool.run(maker.arguments(site.sources[0], "/proc/x"))
             #expect(
-                nowhere.status == 77 && nowhere.talk.contains("its file system does not allow new directories"),
+                nowhere.status == 77 && nowhere.errorOutput.contains("its file system does not allow new directories"),
                 "\(maker)"
             )
         }
@@ -190,9 +193,9 @@ private struct Site {
             '\(Tool.path())' \(words); status=$?; ls '\(disk)'; exit $status
             """
         let outcome = try MountedDisk.tmpfs.run(in: site.directory.path, "/bin/sh", ["-c", script])
-        #expect(outcome.status == 1, "\(maker), \(kibibytes) KiB: \(outcome.output)\(outcome.talk)")
-        #expect(outcome.talk.contains("The disk is full"), "\(outcome.talk)")
-        #expect(!outcome.talk.contains("holdfast queues"), "\(outcome.talk)")
+        #expect(outcome.status == 1, "\(maker), \(kibibytes) KiB: \(outcome.output)\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("The disk is full"), "\(outcome.errorOutput)")
+        #expect(!outcome.errorOutput.contains("holdfast queues"), "\(outcome.errorOutput)")
         #expect(outcome.lines.filter { !$0.isEmpty } == ["filler"], "\(outcome.output)")
     }
 }

@@ -29,7 +29,7 @@ import Testing
         let store = scratch.path + "/store"
         let opened = try Tool.run(["open", store], program: Tool.worker)
         guard !opened.isSignalled, opened.status == 0, let line = opened.lines.first else {
-            return (.ended, [opened.talk])
+            return (.ended, [opened.errorOutput])
         }
         if line.hasPrefix("refused") { return (.refused, [line]) }
         guard !line.hasPrefix("errors") else { return (.wrong, [line]) }
@@ -117,7 +117,7 @@ import Testing
         let report = try StoreRecover.run(
             scratch.path + "/store",
             to: new,
-            knowing: StoreRecover.Knowledge(local: "us", epoch: 1),
+            knowing: StoreRecover.Overrides(local: "us", epoch: 1),
             now: now
         )
         let found = try await FoundStore(new)

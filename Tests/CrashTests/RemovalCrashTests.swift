@@ -31,7 +31,9 @@ import Testing
             let environment = ["LD_PRELOAD": library, "KILL_AT": "\(call)", "KILL_TORN": "1"]
             let outcome = try Tool.run(arguments(root), environment: environment)
             try verify(root)
-            guard outcome.isSignalled else { return #expect(outcome.status == 0 && call > 10, "\(outcome.talk)") }
+            guard outcome.isSignalled else {
+                return #expect(outcome.status == 0 && call > 10, "\(outcome.errorOutput)")
+            }
         }
         Issue.record("the tool was killed at every call")
     }
@@ -69,7 +71,7 @@ import Testing
                 try Tool.run(["ack", root + "/b", "--region", "eu", "--through", "\(target.count)"]).status == 0
             )
             let again = try Tool.run(arguments(root))
-            #expect(again.status == 0, "\(again.talk)")
+            #expect(again.status == 0, "\(again.errorOutput)")
             #expect(try sequences(root + "/a", "eu") == [] && target + sequences(root + "/b", "eu") == Array(1...600))
         }
         #expect(wereInBoth)
@@ -85,7 +87,8 @@ import Testing
             "park", recorder.root + "/store", "--region", "eu", "--key-prefix", "k3", "--yes",
         ])
         let points = Rounds.sample((1...trace.events.count).reversed(), step: 3)
-        try await PowerVerbTests.eachCut(trace, before, recorder, &random, &tally, at: points) { (cut, images, _) in
+        try await PowerSubcommandTests.eachCut(trace, before, recorder, &random, &tally, at: points) {
+            (cut, images, _) in
             for image in images {
                 let found = try sequences(image.directory.path + "/store", "eu")
                 #expect(cut < trace.events.count || found == Self.kept, "\(image.remainder)")

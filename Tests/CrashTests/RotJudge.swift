@@ -34,7 +34,7 @@ struct RotSubject {
             ["workload", closed, directory.appending("marks"), "\(seed)", "\(steps)"] + (isCrashed ? [crashed] : []),
             program: Tool.worker
         )
-        guard made.status == 0 else { throw RotFailure("no store: \(made.talk)") }
+        guard made.status == 0 else { throw RotFailure("no store: \(made.errorOutput)") }
         let path = isCrashed ? crashed : closed
         var files: [String: Data] = [:]
         for name in try FileManager.default.contentsOfDirectory(atPath: path) {
@@ -74,7 +74,7 @@ struct RotSubject {
         let image = try write()
         for verb in verbs + others {
             let outcome = try Self.run(verb, image)
-            guard outcome.status == 0 else { throw RotFailure("\(verb): \(outcome.talk)") }
+            guard outcome.status == 0 else { throw RotFailure("\(verb): \(outcome.errorOutput)") }
             said[verb] = outcome.output
         }
         try remove(image)
@@ -155,7 +155,7 @@ struct RotSubject {
         let check = try Tool.run(["check", path + "/store", "--level", "deep", "--format", "json"])
         if check.isSignalled { faults.append("check: signal \(check.status)") }
         let isClean = check.status == 0
-        if !isClean, check.status != 65 { faults.append("check: \(check.status) \(check.talk)") }
+        if !isClean, check.status != 65 { faults.append("check: \(check.status) \(check.errorOutput)") }
         if !isClean, check.output.contains(#""findings":[]"#) || check.output.isEmpty {
             faults.append("check names nothing: \(check.output)")
         }
@@ -191,8 +191,8 @@ struct RotSubject {
                 ? [] : ["\(name) is wrong and says nothing: \(Self.difference(outcome.output, right))"]
         }
         // `doctor` prints its findings on standard output.
-        let isTold = !outcome.talk.isEmpty || verb == ["doctor"] && outcome.output.contains(#""verdict":"fail""#)
-        guard outcome.status == 65, isTold else { return ["\(name): \(outcome.status) \(outcome.talk)"] }
+        let isTold = !outcome.errorOutput.isEmpty || verb == ["doctor"] && outcome.output.contains(#""verdict":"fail""#)
+        guard outcome.status == 65, isTold else { return ["\(name): \(outcome.status) \(outcome.errorOutput)"] }
         // The other output must be right. Only a line around it may say that something is missing.
         let known = Set(right.split(separator: "\n"))
         let strange = outcome.output.split(separator: "\n").filter {
@@ -200,7 +200,7 @@ struct RotSubject {
             !known.contains($0) && !(verb == ["doctor"] && $0.contains(#""verdict":"fail""#))
                 && !(verb == ["dump"] && $0.hasPrefix(#"{"dump":"#))
         }
-        let silent = isClean ? ["\(name) says 65, and check nothing: \(outcome.talk)"] : []
+        let silent = isClean ? ["\(name) says 65, and check nothing: \(outcome.errorOutput)"] : []
         return silent + strange.map { "\(name) prints what was never there: \($0)" }
     }
 
@@ -228,7 +228,7 @@ struct RotSubject {
             if !lines.contains("open") { faults.append("opening: signal \(outcome.status)") }
             if isClean { faults.append("check found nothing, and replay died: signal \(outcome.status)") }
         } else if outcome.status != 0 {
-            faults.append("replay: \(outcome.status) \(outcome.talk)")
+            faults.append("replay: \(outcome.status) \(outcome.errorOutput)")
         }
         tally.add(lines.first.map { $0.hasPrefix("refused") ? $0 : "opened" } ?? "died at opening")
         if let first = lines.first, first.hasPrefix("refused"), first != "refused damaged" || isClean {

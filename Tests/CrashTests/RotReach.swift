@@ -21,7 +21,7 @@ struct RotReach {
     /// Reads an undamaged store.
     init(_ path: String) throws {
         bytes = try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb"))
-        let numbers = try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        let numbers = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             try view.regionRows().map { (queue: $0.1.number, region: "\($0.0)") }
         }
         nameless = Dictionary(uniqueKeysWithValues: numbers.map { ("queue-\($0.queue)", $0.region) })

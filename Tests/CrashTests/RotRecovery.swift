@@ -45,7 +45,7 @@ extension RotSubject {
         if outcome.isSignalled { return ["recover: signal \(outcome.status)"] }
         guard outcome.status == 0 || outcome.status == 65, !outcome.output.isEmpty else {
             tally.add("refused by recover")
-            return isClean || outcome.status != 65 ? ["recover: \(outcome.status) \(outcome.talk)"] : []
+            return isClean || outcome.status != 65 ? ["recover: \(outcome.status) \(outcome.errorOutput)"] : []
         }
         let report = try JSONDecoder().decode(Recovery.self, from: Data(outcome.output.utf8))
         guard report.complete == (outcome.status == 0) else { return ["recover: \(outcome.status), \(outcome.output)"] }

@@ -75,7 +75,7 @@ import Testing
         }
         // The last sender is not killed, and delivers the rest.
         let last = try Tool.run(Self.replay(store, ledger))
-        try #require(last.status == 0, "\(comment): \(last.talk)")
+        try #require(last.status == 0, "\(comment): \(last.errorOutput)")
         let report = try StoreCheck.run(store, level: .full)
         #expect(report.findings == [], comment)
         #expect(report.entries == 0, comment)

@@ -99,7 +99,7 @@ import Testing
                 { $1 }
             )
             isKilled = outcome.isSignalled
-            let place: Comment = "call \(number), torn \(isTorn): \(outcome.talk)"
+            let place: Comment = "call \(number), torn \(isTorn): \(outcome.errorOutput)"
             #expect(outcome.status == (isKilled ? SIGKILL : 0), place)
             let isNew = try await site.judge(directory.path, place)
             #expect(isNew || isKilled, place)
@@ -125,7 +125,7 @@ import Testing
                 program: Tool.worker,
                 environment: ["LD_PRELOAD": library, "KILL_AT": "\(number)", "KILL_FAILS": "1", "COUNT": count]
             )
-            let place: Comment = "call \(number): \(outcome.output)\(outcome.talk)"
+            let place: Comment = "call \(number): \(outcome.output)\(outcome.errorOutput)"
             try #require(!outcome.isSignalled, place)
             let isNew = try await site.judge(directory.path, place)
             if outcome.status == 0 { #expect(isNew, place) } else { failed[isNew, default: 0] += 1 }
@@ -147,7 +147,7 @@ import Testing
         let before = try Disk(recorder.root)
         let trace = try recorder.record(Site.arguments(recorder.root), program: Tool.worker)
         var tally = PowerTally()
-        try await PowerVerbTests.eachCut(trace, before, recorder, &random, &tally) { (cut, images, tally) in
+        try await PowerSubcommandTests.eachCut(trace, before, recorder, &random, &tally) { (cut, images, tally) in
             for (index, image) in images.enumerated() {
                 let place: Comment = "cut \(cut) of \(trace.events.count), image \(index), \(image.remainder)"
                 let isNew = try await site.judge(image.directory.path, place)

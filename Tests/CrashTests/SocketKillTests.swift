@@ -23,14 +23,14 @@ import Testing
 
     /// Runs the tool, and kills it or the service once it has printed some lines.
     private func run(_ words: [String], input: String, _ store: ToolStore, after lines: Int, killsService: Bool) throws
-        -> (output: String, talk: String, status: Int32?)
+        -> (output: String, errorOutput: String, status: Int32?)
     {
         let service = try Service(opening: store.path)
         let file = store.directory.appending("input")
         try Data(input.utf8).write(to: URL(fileURLWithPath: file))
-        let (tool, output, talk) = (Tool.process(words + ["--wait", "0s"]), Pipe(), Pipe())
+        let (tool, output, errorOutput) = (Tool.process(words + ["--wait", "0s"]), Pipe(), Pipe())
         (tool.standardInput, tool.standardOutput, tool.standardError) = (
-            FileHandle(forReadingAtPath: file), output, talk
+            FileHandle(forReadingAtPath: file), output, errorOutput
         )
         try tool.run()
         var printed = Data()
@@ -41,7 +41,7 @@ import Testing
         }
         if killsService { service.kill() } else { kill(tool.processIdentifier, SIGKILL) }
         printed += try output.fileHandleForReading.readToEnd() ?? Data()
-        let said = String(decoding: try talk.fileHandleForReading.readToEnd() ?? Data(), as: UTF8.self)
+        let said = String(decoding: try errorOutput.fileHandleForReading.readToEnd() ?? Data(), as: UTF8.self)
         if !killsService { #expect(try service.close()) }
         return (
             String(decoding: printed, as: UTF8.self), said,
@@ -79,7 +79,8 @@ import Testing
             case 74:
                 unknown += 1
                 #expect(
-                    append.talk.contains("outcome is unknown") && append.talk.contains("is safe") == isNumbered,
+                    append.errorOutput.contains("outcome is unknown")
+                        && append.errorOutput.contains("is safe") == isNumbered,
                     comment
                 )
             default: #expect(queued.count == acknowledged && (append.status == 0) == (queued == all), comment)

@@ -108,7 +108,7 @@ import Testing
             #expect(try await controller.pendingCount(for: "eu") == 40)
         } else {
             let outcome = try Tool.run(["backup", path, "--to", directory.appending("backup")])
-            #expect(outcome.status == 0, "\(outcome.talk)")
+            #expect(outcome.status == 0, "\(outcome.errorOutput)")
         }
         try await controller.append([Noise.write(41, 100)], to: "eu")
         await controller.close()

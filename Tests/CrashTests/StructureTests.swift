@@ -19,7 +19,7 @@ import Testing
         let directory = try TemporaryDirectory()
         let store = directory.appending("store")
         let made = try Tool.run(["structure", "make", kind, store], program: Tool.worker)
-        try #require(made.status == 0, "\(made.talk)")
+        try #require(made.status == 0, "\(made.errorOutput)")
         let whole = try sweep(store, ["whole"], directory.appending("scratch"))
         let right = StructureJudge(try #require(whole.images.first?.lines))
         try #require(!whole.isSignalled && right.isWhole, "\(whole)")
@@ -37,7 +37,7 @@ import Testing
                 let what = "\(place.kind), page \(place.page), byte \(place.offset % 4096), bit \(place.bit)"
                 Issue.record("\(kind), \(what):\n\(faults.prefix(6).joined(separator: "\n"))")
             }
-            try #require(swept.images.count == part.count || swept.isSignalled, "\(swept.talk)")
+            try #require(swept.images.count == part.count || swept.isSignalled, "\(swept.errorOutput)")
             left = left.dropFirst(swept.images.count)
         }
         print("\(kind): \(places.count) of \(bits.places.count) bits: \(tally.text), seed \(Self.seed)")
@@ -47,7 +47,7 @@ import Testing
     private struct Swept {
         var images: [(lines: [String], isEnded: Bool)]
         var isSignalled: Bool
-        var talk: String
+        var errorOutput: String
     }
 
     private func sweep(_ store: String, _ images: [String], _ scratch: String) throws -> Swept {
@@ -66,7 +66,11 @@ import Testing
                 found[found.count - 1].lines.append(line)
             }
         }
-        return Swept(images: found, isSignalled: outcome.isSignalled, talk: "\(outcome.status) \(outcome.talk)")
+        return Swept(
+            images: found,
+            isSignalled: outcome.isSignalled,
+            errorOutput: "\(outcome.status) \(outcome.errorOutput)"
+        )
     }
 }
 

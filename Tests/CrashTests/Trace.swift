@@ -99,7 +99,7 @@ struct Recorder {
             program: program,
             environment: ["LD_PRELOAD": library, "RECORD": marks, "RECORD_ROOT": root]
         )
-        try #require(outcome.status == 0, "\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
         return try Trace(contentsOf: marks)
     }
 

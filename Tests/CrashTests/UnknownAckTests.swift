@@ -92,7 +92,7 @@ import Testing
         let report = try StoreRecover.run(
             stored.path,
             to: again,
-            knowing: StoreRecover.Knowledge(local: "r00", epoch: 1),
+            knowing: StoreRecover.Overrides(local: "r00", epoch: 1),
             now: now
         )
         #expect(!report.isComplete)

@@ -119,8 +119,8 @@ import Testing
     @Test("the engine's thread waits while too many bytes are ahead, and nothing gets lost") func pressure()
         async throws
     {
-        let handed = HandedEntries()
-        let count = 3 * HandedEntries.bytesMax >> 20
+        let handed = ApplyQueue()
+        let count = 3 * ApplyQueue.bytesMax >> 20
         let isDone = Mutex(false)
         Thread.detachNewThread {
             for index in 1...count {
@@ -131,12 +131,12 @@ import Testing
         var seen: [UInt64] = []
         while seen.count < count {
             if seen.isEmpty {
-                try await until { handed.bytes >= HandedEntries.bytesMax }
+                try await until { handed.bytes >= ApplyQueue.bytesMax }
                 for _ in 0..<100 { try await Task.sleep(for: .microseconds(100)) }
                 // The next entry waits.
-                #expect(handed.last <= HandedEntries.bytesMax >> 20 + 1)
+                #expect(handed.last <= ApplyQueue.bytesMax >> 20 + 1)
             }
-            #expect(handed.bytes <= HandedEntries.bytesMax)
+            #expect(handed.bytes <= ApplyQueue.bytesMax)
             guard case .apply(let entries)? = await handed.next() else { break }
             seen += entries.map(\.index)
         }

@@ -29,7 +29,7 @@ import Testing
             return try await group.reduce(into: []) { $0.append($1) }
         }
         for output in outputs {
-            #expect(output.status == 0, "\(output.talk)")
+            #expect(output.status == 0, "\(output.errorOutput)")
             #expect(output.lines.count == (Self.commands + 1023) / 1024)
             #expect(output.lines == outputs[0].lines)
         }

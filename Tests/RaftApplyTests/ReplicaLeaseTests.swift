@@ -12,7 +12,7 @@ import Testing
             .failover(to: nil, force: false), .failover(to: "b", force: false), .failover(to: "b", force: true),
             .automaticFailover,
         ]
-        let steps: [FailoverCommand.ClosingStep] =
+        let steps: [FailoverCommand.PendingChangeStep] =
             [
                 .handover(to: "a", withinMilliseconds: 1, ifEpoch: 2), .advance(3, to: .confirmed), .finish(4),
                 .withdraw(5),

@@ -8,7 +8,7 @@ import TextFormats
 @Suite("The problems of a node", .throttled) struct ProblemTests {
     private func problems(_ node: LocalAPI) async throws -> [(text: String, isCommand: Bool)] {
         let overview = try JSON(parsing: Array(try await node.must("GET", "/overview").utf8))
-        return try #require(Members(json: overview)).required("problems", [Members].self).map {
+        return try #require(JSONFields(json: overview)).required("problems", [JSONFields].self).map {
             (try $0.required("problem"), try $0.required("isCommand"))
         }
     }

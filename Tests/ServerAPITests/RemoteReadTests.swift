@@ -34,8 +34,10 @@ import TextFormats
         var (files, fetches) = (try StoreReader.open(path), 0)
         let remote = try StoreReader.open(remote: "test") { (request) throws(HoldfastError) in
             fetches += 1
-            let text = try files.look { (view) throws(HoldfastError) in try view.excerpt(request).members.json.text }
-            guard let members = (try? JSON(parsing: text)).flatMap(Members.init(json:)),
+            let text = try files.withSnapshot { (view) throws(HoldfastError) in
+                try view.excerpt(request).members.json.text
+            }
+            guard let members = (try? JSON(parsing: text)).flatMap(JSONFields.init(json:)),
                 let excerpt = try? RowExcerpt(members)
             else {
                 throw HoldfastError(code: .damaged, message: "The excerpt cannot be decoded.")
@@ -43,14 +45,14 @@ import TextFormats
             return excerpt
         }
         var random = SplitMix64(seed: 52)
-        let tables = try files.look { $0.tables }
+        let tables = try files.withSnapshot { $0.tables }
         for table in tables + tables {
             let start = Bool.random(using: &random) ? [] : Key.number(UInt64.random(in: 0...70, using: &random))
             for count in [1, 7, 1000] {
                 let read = { (view: borrowing StoreView) throws(HoldfastError) in
                     try rows(view, table, from: start, count: count)
                 }
-                let isSame = try remote.look(read) == files.look(read)
+                let isSame = try remote.withSnapshot(read) == files.withSnapshot(read)
                 #expect(isSame, "\(table) from \(start)")
             }
         }
@@ -60,6 +62,6 @@ import TextFormats
         try await controller.acknowledge("eu", through: 59)
         await controller.close()
         files = try StoreReader.open(path)
-        #expect(try remote.look { (view) throws(HoldfastError) in try view.regionRow("eu")?.entries } == 1)
+        #expect(try remote.withSnapshot { (view) throws(HoldfastError) in try view.regionRow("eu")?.entries } == 1)
     }
 }

@@ -33,10 +33,10 @@ package struct CommandReceiver {
         _ script: String,
         _ options: [String] = ["--once"],
         region: String = "eu",
-        talk: Pipe? = nil
+        errorOutput: Pipe? = nil
     ) throws -> Program {
         let process = process(script, options, region: region)
-        process.standardError = talk ?? FileHandle.nullDevice
+        process.standardError = errorOutput ?? FileHandle.nullDevice
         try process.run()
         wait(for: "begun", process)
         return process

@@ -8,8 +8,8 @@ public import Testing
 public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
     /// A semaphore from which a task can take several slots, and which serves tasks in order of arrival.
     private struct Pool {
-        private let turnstile = Slots(1)
-        private let slots = Slots(System.processors)
+        private let turnstile = AsyncSemaphore(1)
+        private let slots = AsyncSemaphore(System.processors)
 
         func with(_ count: Int, _ body: () async throws -> Void) async throws {
             var taken = 0

@@ -13,5 +13,5 @@ public func copyCrashed(_ path: String, to copy: String) throws {
 /// Copies the directory of a store as `cp -a` does; Foundation cannot copy the socket that a killed service leaves.
 public func copyStore(_ path: String, to copy: String) throws {
     let outcome = try Tool.run(["-a", path, copy], program: "/bin/cp")
-    guard outcome.status == 0 else { throw Unexpected(outcome.talk) }
+    guard outcome.status == 0 else { throw Unexpected(outcome.errorOutput) }
 }

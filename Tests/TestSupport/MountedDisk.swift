@@ -43,7 +43,7 @@ public enum MountedDisk: String, Sendable, CaseIterable {
         do {
             let directory = try TemporaryDirectory(in: Self.fastDirectory)
             let outcome = try run(in: directory.path, "true", [])
-            return outcome.status == 0 ? nil : outcome.talk.trimmingCharacters(in: .whitespacesAndNewlines)
+            return outcome.status == 0 ? nil : outcome.errorOutput.trimmingCharacters(in: .whitespacesAndNewlines)
         } catch {
             return "\(error)"
         }

@@ -5,7 +5,7 @@ package import ReplayStore
 extension StoreReader {
     /// Every entry that is queued for `region`.
     package func entries(of region: RegionID) throws(HoldfastError) -> [(position: UInt64, write: OutstandingWrite)] {
-        try look { (view) throws(HoldfastError) in
+        try withSnapshot { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else {
                 throw HoldfastError(code: .damaged, message: "no region")
             }

@@ -12,7 +12,7 @@ public enum Tool {
         /// The standard output.
         public var output: String
         /// The standard error.
-        public var talk: String
+        public var errorOutput: String
 
         /// The lines of standard output, without an empty last one.
         public var lines: [String] {
@@ -76,7 +76,7 @@ public enum Tool {
             status: process.terminationStatus,
             isSignalled: process.terminationReason == .uncaughtSignal,
             output: try text(directory.appending(path: "out")),
-            talk: try text(directory.appending(path: "err"))
+            errorOutput: try text(directory.appending(path: "err"))
         )
     }
 
@@ -110,7 +110,7 @@ public enum Tool {
             program: "/usr/bin/env"
         )
         guard compiled.status == 0 else {
-            throw CocoaError(.featureUnsupported, userInfo: [NSLocalizedDescriptionKey: compiled.talk])
+            throw CocoaError(.featureUnsupported, userInfo: [NSLocalizedDescriptionKey: compiled.errorOutput])
         }
         return library
     }

@@ -14,7 +14,7 @@ extension ToolStore {
 
     /// The row of a region.
     package func row(_ region: RegionID) throws -> RegionRow {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
             return row
         }
@@ -38,7 +38,7 @@ extension ToolStore {
         let store = try ToolStore()
         let regions = ["--region", "eu", "--region", "ap"]
         let appended = try Tool.run(["append", store.path, "--batch", "10"] + regions, input: lines(1...100))
-        guard appended.status == 0 else { throw Unexpected(appended.talk) }
+        guard appended.status == 0 else { throw Unexpected(appended.errorOutput) }
         return store
     }
 }

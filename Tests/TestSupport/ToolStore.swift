@@ -10,7 +10,7 @@ package struct ToolStore {
         directory = try TemporaryDirectory()
         path = directory.appending("store")
         let made = try Tool.run(["init", path, "--local", "us", "--regions", "us,eu,ap"] + options)
-        guard made.status == 0 else { throw Unexpected(made.talk) }
+        guard made.status == 0 else { throw Unexpected(made.errorOutput) }
     }
 
     /// An existing store in a directory.
@@ -42,7 +42,7 @@ package struct ToolStore {
         let outcome = try Tool.run(
             verb.split(separator: " ").map(String.init) + [path] + arguments + ["--format", "jsonl"]
         )
-        guard outcome.status == 0 else { throw Unexpected(outcome.talk) }
+        guard outcome.status == 0 else { throw Unexpected(outcome.errorOutput) }
         return try outcome.lines.compactMap { try object($0) }
     }
 
@@ -50,7 +50,7 @@ package struct ToolStore {
         let outcome = try run("queues", "--format", "jsonl")
         let rows = try outcome.lines.compactMap { try object($0) }
         guard let row = rows.first(where: { $0["region"] as? String == region }) else {
-            throw Unexpected("no region \(region): \(outcome.talk)")
+            throw Unexpected("no region \(region): \(outcome.errorOutput)")
         }
         return row
     }

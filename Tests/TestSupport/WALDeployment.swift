@@ -87,7 +87,7 @@ package final class WALDeployment: Sendable {
 
     package var wal: WALState {
         get async throws {
-            let wal = try await OwnQueues(try controller).read { (view) throws(HoldfastError) in try view.wal() }
+            let wal = try await LocalQueues(try controller).read { (view) throws(HoldfastError) in try view.wal() }
             guard let wal else { throw Unexpected("the store has no write-ahead log") }
             return wal
         }

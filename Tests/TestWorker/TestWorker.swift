@@ -24,7 +24,7 @@ import Platform
         case "workload": try await PowerWorkload.run(arguments)
         case "ledger": try await runLedger(arguments)
         case "hold": holdReaders(arguments)
-        case "look": lookAtStores(arguments)
+        case "look": inspectStores(arguments)
         case "open": try await openStores(arguments)
         case "fork": try await forkAndDie(arguments)
         case "many": try await openManyStores(arguments)

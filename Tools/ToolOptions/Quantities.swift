@@ -19,7 +19,7 @@ package struct ByteCount: ExpressibleByArgument, Sendable {
 }
 
 /// A duration on the command line, such as `250ms`, `30s`, `5min`, `2h` or `7d`, of at most 36,500 days.
-package struct LengthOfTime: ExpressibleByArgument, Sendable {
+package struct DurationArgument: ExpressibleByArgument, Sendable {
     package var milliseconds: UInt64
 
     package init?(argument: String) {
@@ -39,7 +39,7 @@ package struct NumberOrDuration<let unit: Int>: ExpressibleByArgument, Sendable 
     package init(milliseconds: Int64) { self.milliseconds = milliseconds }
 
     package init?(argument: String) {
-        if let length = LengthOfTime(argument: argument) {
+        if let length = DurationArgument(argument: argument) {
             milliseconds = Int64(length.milliseconds)
         } else {
             guard let number = Int64(argument) else { return nil }

@@ -51,7 +51,7 @@ import ToolOptions
         occupyStandardDescriptors()
         let arguments = Array(CommandLine.arguments.dropFirst())
         do {
-            try VerbCheck.run(arguments)
+            try SubcommandCheck.run(arguments)
             try await PassProgress.showing { try await run(arguments) }
         } catch {
             end(with: error)

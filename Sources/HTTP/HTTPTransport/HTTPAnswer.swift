@@ -3,7 +3,7 @@ internal import FoundationEssentials
 internal import Holdfast
 internal import TextFormats
 
-extension CurlAnswer {
+extension CurlResponse {
     /// The beginning of the body, to quote in an error message.
     var excerpt: String { text(bytesMax: 500) }
 

@@ -173,7 +173,7 @@ public struct HTTPSink: ReplayTarget {
         return true
     }
 
-    private func probe(by method: String) async throws -> Result<CurlAnswer, CurlError> {
+    private func probe(by method: String) async throws -> Result<CurlResponse, CurlError> {
         var request = try request(method, nil, own: ["Holdfast-Probe": "1"], body: method == "POST" ? [] : nil)
         request.silenceSecondsMax = Self.probeSecondsMax
         do throws(CurlError) {
@@ -224,7 +224,7 @@ public struct HTTPSink: ReplayTarget {
         return try CurlRequest(method, url, as: givenURL, type: type, all, tls, body: body)
     }
 
-    private func answer(to request: CurlRequest) async throws -> CurlAnswer {
+    private func answer(to request: CurlRequest) async throws -> CurlResponse {
         do {
             return try await CurlClient.send(request)
         } catch {
@@ -233,7 +233,7 @@ public struct HTTPSink: ReplayTarget {
         }
     }
 
-    private func judge(_ answer: CurlAnswer) throws {
+    private func judge(_ answer: CurlResponse) throws {
         let said = answer.excerpt.isEmpty ? "" : ": \(answer.excerpt)"
         let what = "\(url.shown) answered \(answer.status)"
         switch answer.status {

@@ -24,7 +24,7 @@ package struct NodeClient: Sendable {
     package func read(_ request: RowExcerpt.Request) throws(HoldfastError) -> (excerpt: RowExcerpt, owner: String?) {
         let body = try post("/read", request.json.text, seconds: 60, isChange: false)
         do throws(JSONError) {
-            let members = Members(json: try JSON(parsing: body)) ?? [:]
+            let members = JSONFields(json: try JSON(parsing: body)) ?? [:]
             return (try RowExcerpt(members), try members.optional("openedBy"))
         } catch {
             throw notANode(error.description)
@@ -96,8 +96,8 @@ package struct NodeClient: Sendable {
     }
 
     /// Waits on a thread outside the cooperative pool, because the caller may be blocking that pool's only thread.
-    private static func send(_ request: CurlRequest) -> Result<CurlAnswer, CurlError> {
-        let (result, done) = (Lock<Result<CurlAnswer, CurlError>?>(nil), DispatchSemaphore(value: 0))
+    private static func send(_ request: CurlRequest) -> Result<CurlResponse, CurlError> {
+        let (result, done) = (Lock<Result<CurlResponse, CurlError>?>(nil), DispatchSemaphore(value: 0))
         Task(executorPreference: executor) {
             do throws(CurlError) {
                 let answer = try await CurlClient.send(request)
@@ -119,9 +119,9 @@ package struct NodeClient: Sendable {
 
     // MARK: Errors
 
-    private func refusal(_ answer: CurlAnswer, isChange: Bool) -> HoldfastError {
-        let error = (try? JSON(parsing: answer.body)).flatMap(Members.init(json:)).flatMap {
-            try? $0.optional("error", Members.self)
+    private func refusal(_ answer: CurlResponse, isChange: Bool) -> HoldfastError {
+        let error = (try? JSON(parsing: answer.body)).flatMap(JSONFields.init(json:)).flatMap {
+            try? $0.optional("error", JSONFields.self)
         }
         let message = (try? error?.required("message", String.self)) ?? answer.excerpt
         if [401, 403].contains(answer.status) {

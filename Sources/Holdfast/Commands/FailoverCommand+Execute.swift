@@ -180,7 +180,7 @@ extension FailoverCommand {
     }
 }
 
-extension FailoverCommand.ClosingStep {
+extension FailoverCommand.PendingChangeStep {
     fileprivate func decide(_ machine: inout FailoverMachine, _ pending: [RegionID: QueueSummary], _ now: Timestamp)
         throws(FailoverError) -> FailoverOutcome
     {

@@ -20,7 +20,7 @@ package enum FailoverCommand: Sendable, Hashable {
     case replacePrimary(RegionID, with: RegionID, force: Bool, ifEpoch: UInt64?)
     case switchover(RegionID, ifEpoch: UInt64?)
     /// A step of a change of the acting primary that waits for leases; from ``choosingVersion`` on.
-    case closing(ClosingStep)
+    case closing(PendingChangeStep)
     /// Changes only the lease of the configuration; from ``choosingVersion`` on.
     case setLease(Int64?)
     case readmit(RegionID, maximumPending: UInt64, force: Bool, ifEpoch: UInt64?)
@@ -98,7 +98,7 @@ package enum FailoverCommand: Sendable, Hashable {
     }
 
     /// The steps of a ``Closing``; all but the first ones name its number.
-    package enum ClosingStep: Sendable, Hashable {
+    package enum PendingChangeStep: Sendable, Hashable {
         case handover(to: RegionID, withinMilliseconds: Int64, ifEpoch: UInt64?)
         case failover(of: RegionID, Closing.Kind, ifEpoch: UInt64?)
         case advance(UInt64, to: Closing.Stage)

@@ -16,7 +16,7 @@ package struct ControlMessage: Sendable {
     }
 
     package var kind: String
-    package var members: Members
+    package var members: JSONFields
     package var content = Content.none
 
     /// The newest version of the protocol that this program knows.
@@ -24,7 +24,7 @@ package struct ControlMessage: Sendable {
     /// The most bytes of a message: the largest append in base64, and the names of its fields.
     static let bytesMax = 128 << 20
 
-    package init(_ kind: String, _ members: Members = [:], _ content: Content = .none) {
+    package init(_ kind: String, _ members: JSONFields = [:], _ content: Content = .none) {
         (self.kind, self.members, self.content) = (kind, members, content)
     }
 
@@ -71,7 +71,7 @@ package struct ControlMessage: Sendable {
         self.init(String(decoding: word, as: UTF8.self))
         do throws(JSONError) {
             let text = Array(head.dropFirst(word.count + 1))
-            guard let members = text.isEmpty ? [:] : Members(json: try JSON(InputObject(text))) else {
+            guard let members = text.isEmpty ? [:] : JSONFields(json: try JSON(InputObject(text))) else {
                 throw JSONError("its first line has no JSON object")
             }
             self.members = members
@@ -103,7 +103,7 @@ package struct ControlMessage: Sendable {
     }
 
     /// Reads members; a missing or invalid one makes the message malformed.
-    package func read<Value>(_ body: (Members) throws(JSONError) -> Value) throws(HoldfastError) -> Value {
+    package func read<Value>(_ body: (JSONFields) throws(JSONError) -> Value) throws(HoldfastError) -> Value {
         do throws(JSONError) { return try body(members) } catch { throw .malformed(error.description) }
     }
 }

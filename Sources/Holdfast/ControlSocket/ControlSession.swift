@@ -21,7 +21,7 @@ package final class ControlSession: Sendable {
     /// The tool checks a retry of dead letters itself, and earlier releases cannot say that the user has forced one.
     private let checksRetries = Lock(false)
     /// The queues whose batches this client reads.
-    private let loans = Lock<[RegionID: QueueLoan]>([:])
+    private let loans = Lock<[RegionID: ConsumerClaim]>([:])
 
     package init(by caller: String, _ target: @escaping @Sendable () -> (any ControlTarget)?) {
         (self.caller, self.target) = (caller, target)
@@ -141,7 +141,7 @@ package final class ControlSession: Sendable {
             throw .malformed("\"reason\" has more than \(LeadCause.bytesMax) bytes")
         }
         let change = LeadChange(target, cause: LeadCause(by: caller, reason: reason)) { progress in
-            let members: Members = [
+            let members: JSONFields = [
                 "stage": progress.stage.rawValue, "closing": progress.closing?.number, "text": "\(progress)",
             ]
             if tells { tell(ControlMessage("progress", members)) }
@@ -172,7 +172,7 @@ package final class ControlSession: Sendable {
         )
     }
 
-    private func hello(_ request: ControlMessage, _ target: any ControlTarget) throws(HoldfastError) -> Members {
+    private func hello(_ request: ControlMessage, _ target: any ControlTarget) throws(HoldfastError) -> JSONFields {
         let (version, store) = try request.read { (members) throws(JSONError) in
             (try members.required("version", UInt32.self), try members.optional("store", String.self))
         }
@@ -190,7 +190,7 @@ package final class ControlSession: Sendable {
         return ["version": ControlMessage.version, "store": own, "replica": target.isReplica, "nowMs": target.now]
     }
 
-    private static func wait(_ members: Members) throws(JSONError) -> Int64 {
+    private static func wait(_ members: JSONFields) throws(JSONError) -> Int64 {
         let milliseconds: UInt32 = try members.optional("waitMs") ?? 0
         guard milliseconds <= waitMax else { throw JSONError("\"waitMs\" is more than \(waitMax)") }
         return Int64(milliseconds)
@@ -239,7 +239,7 @@ package final class ControlSession: Sendable {
             let left = end - System.elapsedMilliseconds
             guard head.entries.isEmpty, left > 0, !Task.isCancelled else {
                 let sent = SentBatch(queue: head.queue, entries: UInt32(head.entries.count), goneBefore: head.gone)
-                let members: Members = ["region": region, "epoch": target.store.epoch, "batch": sent.members]
+                let members: JSONFields = ["region": region, "epoch": target.store.epoch, "batch": sent.members]
                 return ControlMessage("ok", members, .entries(head.entries))
             }
             await target.signal.wait(for: region, after: version, atMost: left)
@@ -261,8 +261,8 @@ extension ReplayStore.Head {
 
 extension Health {
     /// The answer to `health`, with what the replays of this process know.
-    fileprivate func members(_ board: ReplayBoard) -> Members {
-        let rows = regions.map { region -> Members in
+    fileprivate func members(_ board: ConsumerRegistry) -> JSONFields {
+        let rows = regions.map { region -> JSONFields in
             let replay = board.status(of: region.region)
             return [
                 "region": region.region, "role": region.role.rawValue, "state": region.state.rawValue,

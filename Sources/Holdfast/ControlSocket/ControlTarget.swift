@@ -8,7 +8,7 @@ package protocol ControlTarget: StoreQueues {
     var isReplica: Bool { get }
     /// The failover machine as this process knows it, after a commit; nil before a log has a deployment.
     var machine: FailoverMachine? { get }
-    var leases: LeaseBook { get }
+    var leases: LeaseTracker { get }
     /// The version of the commands in use; a replicated log keeps an older one until its upgrade is complete.
     var commandVersion: UInt32 { get }
 
@@ -63,10 +63,10 @@ extension ControlTarget {
     }
 }
 
-extension OwnQueues: ControlTarget {
+extension LocalQueues: ControlTarget {
     package var isReplica: Bool { false }
     package var machine: FailoverMachine? { controller.failover.committed }
-    package var leases: LeaseBook { controller.leases }
+    package var leases: LeaseTracker { controller.leases }
     package var commandVersion: UInt32 { FailoverCommand.versionMax }
 
     package func newest() async throws(HoldfastError) -> FailoverMachine {
@@ -78,7 +78,7 @@ extension OwnQueues: ControlTarget {
 
     package func isSent(_ region: RegionID) -> Bool {
         guard board.status(of: region)?.failures ?? 0 == 0 else { return false }
-        return board.isLent(region) || (try? store.checkClaim(region)) == nil
+        return board.isClaimed(region) || (try? store.checkClaim(region)) == nil
     }
 
     package func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome {

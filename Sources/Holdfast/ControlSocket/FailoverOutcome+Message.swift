@@ -7,7 +7,7 @@ internal import TextFormats
 
 extension FailoverOutcome {
     /// The members of the answer.
-    var members: Members {
+    var members: JSONFields {
         switch self {
         case .done, .drained, .refused: [:]
         case .events(let events): ["events": events]
@@ -31,7 +31,7 @@ extension FailoverOutcome {
         self = try answer.read { (members) throws(JSONError) in
             // A newer service can have events that this version does not know.
             let events = try members.optional("events", [JSON].self)?.compactMap(FailoverEvent.init(json:))
-            if let receipts: [Members] = try members.optional("receipts") {
+            if let receipts: [JSONFields] = try members.optional("receipts") {
                 return .appended(try receipts.map(AppendReceipt.init))
             }
             if let count: UInt64 = try members.optional("count") { return .count(count, isLast: true) }
@@ -59,9 +59,9 @@ extension FailoverOutcome {
 }
 
 extension SentBatch {
-    var members: Members { ["queue": queue, "entries": entries, "goneBefore": goneBefore] }
+    var members: JSONFields { ["queue": queue, "entries": entries, "goneBefore": goneBefore] }
 
-    init(_ members: Members) throws(JSONError) {
+    init(_ members: JSONFields) throws(JSONError) {
         self.init(
             queue: try members.required("queue"),
             entries: try members.required("entries"),
@@ -71,7 +71,7 @@ extension SentBatch {
 }
 
 extension ParkedEntries {
-    init(_ members: Members) throws(JSONError) {
+    init(_ members: JSONFields) throws(JSONError) {
         let (first, last): (UInt64, UInt64) = (try members.required("first"), try members.required("through"))
         guard first <= last else { throw JSONError("\"first\" is greater than \"through\"") }
         self.init(
@@ -85,15 +85,15 @@ extension ParkedEntries {
 }
 
 extension DeadLetterSelection {
-    func members(_ region: RegionID) -> Members {
+    func members(_ region: RegionID) -> JSONFields {
         switch self {
         case .all: ["region": region, "all": true]
         case .positions(let positions): ["region": region, "positions": positions.sorted()]
-        case .key(let key): Members([("region", region.json)] + ValueForm.base64.members("key", key))
+        case .key(let key): JSONFields([("region", region.json)] + ValueForm.base64.members("key", key))
         }
     }
 
-    init(_ members: Members) throws(JSONError) {
+    init(_ members: JSONFields) throws(JSONError) {
         var given: [Self] = try members.optional("all") == true ? [.all] : []
         if let positions: [UInt64] = try members.optional("positions") { given.append(.positions(Set(positions))) }
         if let text: String = try members.optional("keyBase64") {

@@ -118,7 +118,7 @@ extension RegionFailoverController {
 
 extension Health {
     /// Reads the health of a store whose failover machine is `machine`.
-    package init(_ store: ReplayStore, _ machine: FailoverMachine, _ board: ReplayBoard, now: Timestamp) async {
+    package init(_ store: ReplayStore, _ machine: FailoverMachine, _ board: ConsumerRegistry, now: Timestamp) async {
         self.init(epoch: machine.epoch, actingPrimary: machine.actingPrimary, regions: [])
         do throws(HoldfastError) {
             try store.checkUsable()

@@ -151,7 +151,7 @@ extension RegionFailoverController {
         _ waitMilliseconds: Int64
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try AppendCall.checkRegions(regions)
-        if leases.handovers.load(ordering: .relaxed) > 0 { await OwnQueues(self).waitOutHandover(to: regions) }
+        if leases.handovers.load(ordering: .relaxed) > 0 { await LocalQueues(self).waitOutHandover(to: regions) }
         guard waitMilliseconds > 0 else {
             return try await store.append(writes, new: new, to: regions, ifEpoch: ifEpoch, at: clock.now)
         }

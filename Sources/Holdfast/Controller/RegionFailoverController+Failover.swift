@@ -71,7 +71,7 @@ extension RegionFailoverController {
 
     private func tickOnce() async throws(HoldfastError) -> [FailoverEvent] {
         try store.checkUsable()
-        let expired = try await lookAtQueues() + endOverdueClosing()
+        let expired = try await pollQueues() + endOverdueClosing()
         let interval = configuration.suspectAfterMilliseconds / 4
         let clock = clock
         let isDue = failover.millisecondsSinceStored(now: clock.now) >= max(1, interval)
@@ -104,7 +104,7 @@ extension RegionFailoverController {
     }
 
     /// Updates the gauges of the queues, and drops entries that are too old.
-    private func lookAtQueues() async throws(HoldfastError) -> [FailoverEvent] {
+    private func pollQueues() async throws(HoldfastError) -> [FailoverEvent] {
         let now = now
         var isDropping = false
         let queues = try await statistics()
@@ -152,7 +152,7 @@ extension RegionFailoverController {
 extension RegionFailoverController: DeploymentController {
     @discardableResult
     public func demoteAndPromote(_ failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await LeadChange(OwnQueues(self)).run(.demoteAndPromote(failed, ifEpoch: ifEpoch))
+        try await LeadChange(LocalQueues(self)).run(.demoteAndPromote(failed, ifEpoch: ifEpoch))
     }
 
     @discardableResult
@@ -162,7 +162,9 @@ extension RegionFailoverController: DeploymentController {
         force: Bool = false,
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> Promotion {
-        try await LeadChange(OwnQueues(self)).run(.failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch))
+        try await LeadChange(LocalQueues(self)).run(
+            .failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch)
+        )
     }
 
     @discardableResult
@@ -173,7 +175,7 @@ extension RegionFailoverController: DeploymentController {
         ifEpoch: UInt64? = nil,
         progress: @escaping (LeadProgress) -> Void
     ) async throws(HoldfastError) -> Promotion {
-        try await LeadChange(OwnQueues(self), progress: progress).run(
+        try await LeadChange(LocalQueues(self), progress: progress).run(
             .failover(of: failed, to: successor, force: force, ifEpoch: ifEpoch)
         )
     }
@@ -182,12 +184,12 @@ extension RegionFailoverController: DeploymentController {
     public func demoteAndPromote(_ failed: RegionID, primaryIsOff closing: UInt64) async throws(HoldfastError)
         -> Promotion
     {
-        try await LeadChange(OwnQueues(self)).finishAtOnce(closing, of: failed)
+        try await LeadChange(LocalQueues(self)).finishAtOnce(closing, of: failed)
     }
 
     @discardableResult
     public func switchover(to region: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError) -> Promotion {
-        try await LeadChange(OwnQueues(self)).run(.switchover(region, ifEpoch: ifEpoch))
+        try await LeadChange(LocalQueues(self)).run(.switchover(region, ifEpoch: ifEpoch))
     }
 
     @discardableResult
@@ -197,17 +199,17 @@ extension RegionFailoverController: DeploymentController {
         withinMilliseconds: Int64 = 5000,
         progress: @escaping (LeadProgress) -> Void
     ) async throws(HoldfastError) -> Promotion {
-        try await LeadChange(OwnQueues(self), progress: progress).run(
+        try await LeadChange(LocalQueues(self), progress: progress).run(
             .switchover(region, ifEpoch: ifEpoch),
             within: withinMilliseconds
         )
     }
 
     public func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease {
-        try await OwnQueues(self).lease(request)
+        try await LocalQueues(self).lease(request)
     }
 
-    public var leads: AsyncStream<Lead> { OwnQueues(self).leads }
+    public var leads: AsyncStream<Lead> { LocalQueues(self).leads }
 
     @discardableResult
     public func readmit(

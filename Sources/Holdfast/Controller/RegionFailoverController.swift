@@ -20,9 +20,9 @@ public final class RegionFailoverController: Sendable {
     let clock: ControllerClock
     let line = AppendLine()
     let gauges = QueueGauges()
-    let board = ReplayBoard()
+    let board = ConsumerRegistry()
     let lastOut = LastOut()
-    let leases: LeaseBook
+    let leases: LeaseTracker
     private let server = Lock<ControlServer?>(nil)
     private let lastTickFailure = Lock<HoldfastError?>(nil)
 
@@ -30,11 +30,11 @@ public final class RegionFailoverController: Sendable {
         self.store = store
         self.failover = failover
         self.clock = clock
-        leases = LeaseBook(clock.source)
+        leases = LeaseTracker(clock.source)
         guard store.options.listens else { return }
         let data = store.path + "/" + DataFile.name
         let started = ControlServer.start(in: store.path, beside: data, store.options.logger) { [weak self] in
-            self.map(OwnQueues.init)
+            self.map(LocalQueues.init)
         }
         server.withLock { $0 = started }
     }
@@ -220,7 +220,7 @@ public final class RegionFailoverController: Sendable {
     /// each time that a queue is emptied, so it can be full of those, while the changes reach back for months. There
     /// are none if the configuration keeps no history.
     public func changes() async throws(HoldfastError) -> [FailoverEvent] {
-        try await store.read { (view) throws(HoldfastError) in view.keptChanges().changes.map(\.event) }
+        try await store.read { (view) throws(HoldfastError) in view.retainedChanges().changes.map(\.event) }
     }
 
     // MARK: Replay

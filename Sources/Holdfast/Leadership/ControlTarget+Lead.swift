@@ -41,7 +41,7 @@ extension ControlTarget {
                 return nil
             }
             // A deployment without a history does not know the time of the promotion.
-            let promoted = view.keptChanges().changes.last { $0.event.lead != nil }?.event.at
+            let promoted = view.retainedChanges().changes.last { $0.event.lead != nil }?.event.at
             return promoted.map { row.oldestEnqueuedAt <= $0 } ?? true ? row.entries : nil
         }
     }

@@ -145,7 +145,7 @@ package struct LeadChange {
         while true {
             try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             var progress = LeadProgress(stage: .catchingUp, primary: machine.actingPrimary)
-            try await look(at: region, machine, &progress)
+            try await poll(at: region, machine, &progress)
             let (queue, now) = (progress.behind, System.elapsedMilliseconds)
             if queue.oldestMilliseconds < Self.behindMilliseconds { return }
             if queue.oldestMilliseconds < best.age || queue.entries < best.entries {
@@ -174,7 +174,7 @@ package struct LeadChange {
             let isAsking = machine.leases.needsClosing && closing.stage != .confirmed
             if !isWaiting, isAsking, closing.stage == .waiting { _ = try await execute(.advance(number, to: .asking)) }
             var progress = progress(isWaiting ? .leases : isAsking ? .oldPrimary : .target, machine, since: start)
-            try await look(at: region, machine, &progress)
+            try await poll(at: region, machine, &progress)
             if progress.stage == .target, progress.behind.entries == 0 {
                 do throws(HoldfastError) {
                     return timed(try await execute(.finish(number)).promotion, since: start)
@@ -191,7 +191,7 @@ package struct LeadChange {
     }
 
     /// Reads what the region lacks; throws if it cannot take over.
-    private func look(at region: RegionID, _ machine: FailoverMachine, _ progress: inout LeadProgress)
+    private func poll(at region: RegionID, _ machine: FailoverMachine, _ progress: inout LeadProgress)
         async throws(HoldfastError)
     {
         let queue = QueueSummary(try await target.store.statistics(of: region), now: target.now)
@@ -201,7 +201,7 @@ package struct LeadChange {
 
     // MARK: Steps and messages
 
-    private func execute(_ step: FailoverCommand.ClosingStep) async throws(HoldfastError) -> FailoverOutcome {
+    private func execute(_ step: FailoverCommand.PendingChangeStep) async throws(HoldfastError) -> FailoverOutcome {
         try await execute(command: .closing(step))
     }
 

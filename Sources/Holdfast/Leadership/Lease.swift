@@ -13,9 +13,9 @@ public struct Lead: Sendable, Hashable {
 
     package init(_ machine: FailoverMachine) { self.init(region: machine.actingPrimary, epoch: machine.epoch) }
 
-    package var members: Members { ["actingPrimary": region, "epoch": epoch] }
+    package var members: JSONFields { ["actingPrimary": region, "epoch": epoch] }
 
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         self.init(region: try members.required("actingPrimary"), epoch: try members.required("epoch"))
     }
 }
@@ -36,9 +36,9 @@ public struct LeaseRequest: Sendable, Hashable {
         (self.region, self.process, self.drained) = (region, process, drained)
     }
 
-    package var members: Members { ["region": region, "process": process, "drained": drained] }
+    package var members: JSONFields { ["region": region, "process": process, "drained": drained] }
 
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         let (region, process): (RegionID, UInt64?) = (try members.required("region"), try members.optional("process"))
         self.init(region: region, process: process ?? 0, drained: try members.optional("drained"))
     }
@@ -77,15 +77,15 @@ public struct Lease: Sendable, Hashable {
         asksDrained = closing?.stage == .asking && region == lead.region
     }
 
-    package var members: Members {
-        let more: Members = [
+    package var members: JSONFields {
+        let more: JSONFields = [
             "validMs": validMilliseconds, "againMs": againMilliseconds, "closing": closing, "asksDrained": asksDrained,
             "backlog": backlog,
         ]
-        return Members(lead.members.all + more.all)
+        return JSONFields(lead.members.all + more.all)
     }
 
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         (lead, closing) = (try Lead(members), try members.optional("closing"))
         (validMilliseconds, againMilliseconds) = (try members.required("validMs"), try members.required("againMs"))
         (asksDrained, backlog) = (try members.required("asksDrained"), try members.optional("backlog"))

@@ -23,7 +23,7 @@ package struct ControlOperation: Sendable {
     /// Decodes the request's command; nil if the session has a function of its own for the request.
     let command: Decoder?
 
-    typealias Decoder = @Sendable (Members) throws(JSONError) -> FailoverCommand
+    typealias Decoder = @Sendable (JSONFields) throws(JSONError) -> FailoverCommand
 
     private init(_ role: Role?, _ members: [String], _ command: Decoder? = nil) {
         (self.role, self.members, self.command) = (role, members, command)
@@ -44,7 +44,7 @@ package struct ControlOperation: Sendable {
             .acknowledge(
                 try request.region(),
                 through: try request.required("through"),
-                batch: try request.optional("batch", Members.self).map(SentBatch.init),
+                batch: try request.optional("batch", JSONFields.self).map(SentBatch.init),
                 ifEpoch: try request.optional("epoch")
             )
         },
@@ -138,7 +138,7 @@ package struct ControlOperation: Sendable {
     ]
 }
 
-extension Members {
+extension JSONFields {
     fileprivate func region() throws(JSONError) -> RegionID { try required("region") }
 
     fileprivate func place(_ name: String) throws(JSONError) -> FailoverCommand.QueuePlace {
@@ -148,7 +148,7 @@ extension Members {
 
 extension FailoverCommand {
     /// The command of a request.
-    init(_ kind: String, _ members: Members) throws(JSONError) {
+    init(_ kind: String, _ members: JSONFields) throws(JSONError) {
         guard let decode = ControlOperation.all[kind]?.command else { throw JSONError("'\(kind)' is not a command") }
         self = try decode(members)
     }
@@ -175,7 +175,7 @@ extension ControlMessage {
             self.init("take", ["region": region, "queue": place.queue, "through": place.position])
         case .dropExcess(let region): self.init("drop-excess", ["region": region])
         case .setLimits(let region, let limits):
-            self.init("set-limits", Members([("region", region.json)] + limits.members.all))
+            self.init("set-limits", JSONFields([("region", region.json)] + limits.members.all))
         case .setTotalLimits(let limits):
             self.init("set-total-limits", ["entries": limits.entriesMax, "bytes": limits.bytesMax])
         case .setReplaySettings(let region, let settings): self.init("set-replay", settings.members(region))
@@ -185,7 +185,7 @@ extension ControlMessage {
                 ["region": region, "queue": place.queue, "position": place.position, "attempts": attempts]
             )
         case .park(let region, let entries):
-            let members: Members = [
+            let members: JSONFields = [
                 "region": region, "queue": entries.queue, "first": entries.positions.lowerBound,
                 "through": entries.positions.upperBound, "byKey": entries.cause == .key, "attempts": entries.attempts,
                 "reason": entries.reason,

@@ -21,9 +21,9 @@ package struct DeploymentChange: Sendable {
 
     /// Parses a request; `present` is nil if there is no deployment yet.
     package init(_ json: JSON, changing present: FailoverConfiguration?) throws(JSONError) {
-        let members = try BodyMembers(json, known: Self.members)
+        let members = try BodyFields(json, known: Self.members)
         var local = present?.local
-        if let name = try members.read("local", \.stringValue, "a string") { local = try BodyMembers.region(name.json) }
+        if let name = try members.read("local", \.stringValue, "a string") { local = try BodyFields.region(name.json) }
         let regions = try members.regions("regions") ?? present?.regions
         guard let local else { throw JSONError("\"local\" is missing.") }
         guard let regions else { throw JSONError("\"regions\" is not a list of names.") }
@@ -36,14 +36,14 @@ package struct DeploymentChange: Sendable {
         try changeRegions(members)
     }
 
-    private mutating func changeSettings(_ members: BodyMembers) throws(JSONError) {
+    private mutating func changeSettings(_ members: BodyFields) throws(JSONError) {
         func number(_ name: String) throws(JSONError) -> Int64? {
             try members.read(name, \.signedValue, "a whole number")
         }
         if let tiers = try members.read("tiers", \.elements, "a list of lists of names") {
             configuration.tiers = try tiers.map { (tier) throws(JSONError) in
                 guard let names = tier.elements else { throw JSONError("\"tiers\" is not a list of lists of names.") }
-                return try names.map(BodyMembers.region)
+                return try names.map(BodyFields.region)
             }
         }
         if let after = try number("suspectAfterMs") { configuration.suspectAfterMilliseconds = after }
@@ -58,7 +58,7 @@ package struct DeploymentChange: Sendable {
     }
 
     /// Adding a present region or removing an absent one changes nothing, so that a request can be repeated.
-    private mutating func changeRegions(_ members: BodyMembers) throws(JSONError) {
+    private mutating func changeRegions(_ members: BodyFields) throws(JSONError) {
         for region in try members.regions("add") ?? [] where !configuration.regions.contains(region) {
             configuration.regions.append(region)
         }

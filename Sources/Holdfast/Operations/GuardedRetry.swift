@@ -105,7 +105,7 @@ extension StoreReading {
                 try view.deadLetters(of: region, from: next) { (letter) throws(HoldfastError) in
                     letters.append(letter)
                     bytes += letter.write.rawBytes
-                    return letters.count < 256 && bytes < view.lookBytes
+                    return letters.count < 256 && bytes < view.readBytes
                 }
                 return letters
             }

@@ -20,7 +20,7 @@ extension ReplaySettings {
 
     /// The settings with the changes that a request names; null removes a limit.
     package func changed(by json: JSON) throws(JSONError) -> Self {
-        let members = try BodyMembers(json, known: Self.names)
+        let members = try BodyFields(json, known: Self.names)
         func number(_ name: String, _ range: ClosedRange<UInt64>) throws(JSONError) -> UInt32? {
             try members.number(name, range).map { UInt32(clamping: $0) }
         }
@@ -54,16 +54,16 @@ extension QueueLimits {
 
     /// The limits with the changes that a request names; null removes a limit.
     package func changed(by json: JSON) throws(JSONError) -> Self {
-        _ = try BodyMembers(json, known: Self.names)
+        _ = try BodyFields(json, known: Self.names)
         // The first member with a name counts.
-        return try Self(Members((Members(json: json)?.all ?? []) + members.all))
+        return try Self(JSONFields((JSONFields(json: json)?.all ?? []) + members.all))
     }
 }
 
 extension TotalLimits {
     /// The limits with the changes that a request names; null removes a limit.
     package func changed(by json: JSON) throws(JSONError) -> Self {
-        let members = try BodyMembers(json, known: ["entries", "bytes"])
+        let members = try BodyFields(json, known: ["entries", "bytes"])
         return Self(
             entriesMax: members.names("entries") ? try members.number("entries") : entriesMax,
             bytesMax: members.names("bytes") ? try members.number("bytes") : bytesMax

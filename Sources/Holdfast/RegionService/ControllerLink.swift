@@ -76,9 +76,9 @@ extension RegionUnavailable {
 
 /// The link to a controller in the same process.
 struct LocalLink: ControllerLink {
-    private let queues: OwnQueues
+    private let queues: LocalQueues
 
-    init(_ controller: RegionFailoverController) { queues = OwnQueues(controller) }
+    init(_ controller: RegionFailoverController) { queues = LocalQueues(controller) }
 
     func send(_ message: [UInt8]) async -> [UInt8] { await queues.answer(linked: message) }
 }

@@ -43,7 +43,7 @@ final class OutboxRelay: RegionWorker {
     func isDrained() async throws -> Bool { try await query("SELECT 'x' FROM holdfast_outbox LIMIT 1").isEmpty }
 
     func work() async {
-        let outage = Seldom()
+        let outage = LogThrottle()
         var auditAt = System.elapsedMilliseconds
         while !Task.isCancelled {
             let (version, isLast) = (stop.wakeUps.version(of: nil), stop.wakeUps.isEnded)
@@ -61,7 +61,7 @@ final class OutboxRelay: RegionWorker {
                 await stop.wakeUps.wait(for: nil, after: version, atMost: Self.pauseMilliseconds)
             } catch {
                 failure.withLock { $0 = error }
-                if outage.turn() != nil {
+                if outage.admit() != nil {
                     warn(
                         "Saved writes do not reach the queues; they stay in the outbox, and the relay tries again",
                         error

@@ -50,7 +50,7 @@ public final class RegionService: Sendable {
         let others = sinks.keys.filter { $0 != region }.sorted()
         let relay = outbox.map { query in
             OutboxRelay(region, to: others, query, logger) {
-                try await OwnQueues(controller).append(fromOutbox: $0, to: $1)
+                try await LocalQueues(controller).append(fromOutbox: $0, to: $1)
             }
         }
         self.init(controller, sinks: sinks, worker: relay, readmits: readmits)
@@ -167,7 +167,7 @@ public final class RegionService: Sendable {
             let text = "Region '\(region)' has no controller. Nothing was changed. Link to the region with the store."
             return ControlMessage(HoldfastError(code: .notFound, message: text)).linked
         }
-        return await OwnQueues(home.controller).answer(linked: Array(message))
+        return await LocalQueues(home.controller).answer(linked: Array(message))
     }
 
     /// Runs until the task is cancelled or its service group shuts down, and then ends within eight seconds.

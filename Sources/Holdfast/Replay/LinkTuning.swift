@@ -2,7 +2,7 @@ internal import ReplayFormat
 
 /// Decides how much one region's replay has in flight: the batch size, the compression, and the window of batches.
 ///
-/// ``ReplayPace`` protects a receiver that fails. This type fills the link to one that works. Whatever it adds to a plain
+/// ``CongestionControl`` protects a receiver that fails. This type fills the link to one that works. Whatever it adds to a plain
 /// batch of the default size is withdrawn after any failure, and only a plain batch can count an attempt against an entry.
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.

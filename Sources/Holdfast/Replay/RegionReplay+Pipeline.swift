@@ -60,7 +60,7 @@ extension RegionReplay {
     /// Reads a batch within the allowance, the receiver's body limit and the budget.
     ///
     /// `position`: Where a batch begins that follows one in flight. The result is then nil if the budget is used up.
-    func read(from position: UInt64?, _ allowance: ReplayPace.Allowance, _ look: Look, _ progress: Progress)
+    func read(from position: UInt64?, _ allowance: CongestionControl.Allowance, _ look: Look, _ progress: Progress)
         async throws(HoldfastError) -> Reading?
     {
         let sizeMax = progress.tuning.sizeMax(at: elapsed)
@@ -128,7 +128,7 @@ extension RegionReplay {
                                 return .waitEnded
                             }
                         }
-                        let event = await queues.apart(.send(hasFailed: progress.pace.failures > 0)) {
+                        let event = await queues.withStoreReleased(.send(hasFailed: progress.pace.failures > 0)) {
                             await group.next()
                         }
                         if event == .waitEnded { isWaiting = false }

@@ -29,7 +29,7 @@ extension RegionReplay {
     ) async -> Attempt {
         let started = begin(batch, &progress)
         let (timeout, interruption) = (Int64(look.settings.timeoutMilliseconds), interruption(&progress))
-        let outcome = await queues.apart(.send(hasFailed: progress.pace.failures > 0)) {
+        let outcome = await queues.withStoreReleased(.send(hasFailed: progress.pace.failures > 0)) {
             await send.run(timeout: timeout, interruption, body)
         }
         return Attempt(outcome: outcome, started: started, milliseconds: elapsed - started)
@@ -53,7 +53,7 @@ extension RegionReplay {
             missed(unavailable, isLate: attempt.milliseconds >= look.settings.timeoutMilliseconds, &progress)
         case .declined(let declined):
             progress.attempts += 1
-            guard declines.turn() != nil else { return }
+            guard declines.admit() != nil else { return }
             let metadata = position(batch.first, declined.description, UInt64(batch.entries.count))
             log(.notice, "The region declined a batch; it is sent again smaller, uncompressed or alone", metadata)
         case .misdirected(let reason):

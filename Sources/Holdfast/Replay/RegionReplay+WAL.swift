@@ -85,7 +85,7 @@ extension RegionReplay {
             return response.withLock { $0 }
         }
         status.withLock { $0.lastError = reason }
-        if unverified.turn() != nil {
+        if unverified.admit() != nil {
             log(.warning, "The region's database cannot be verified; retrying", ["holdfast.error": "\(reason)"])
         }
         return nil

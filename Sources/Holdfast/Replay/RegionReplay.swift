@@ -15,9 +15,9 @@ final class RegionReplay: Sendable {
     /// Negotiates with the receiver, and exchanges the messages of a write-ahead log; nil if the sink is a closure.
     let target: (any ReplayTarget)?
     /// Limits the log messages about failed checks of the region's database.
-    let unverified = Seldom()
+    let unverified = LogThrottle()
     /// Limits the log messages about declined batches.
-    let declines = Seldom()
+    let declines = LogThrottle()
     let metrics: ReplayMetrics
     let status: Lock<ReplayStatus>
     /// Whether a person or a program wants the next send without a wait.
@@ -48,7 +48,7 @@ final class RegionReplay: Sendable {
 
     /// The state of the replay that is kept only in memory.
     struct Progress {
-        var pace: ReplayPace
+        var pace: CongestionControl
         var tuning = LinkTuning()
         /// The number of failed sends of the entries at the cursor, including those that count towards no limit.
         var attempts: UInt32 = 0
@@ -108,7 +108,7 @@ final class RegionReplay: Sendable {
 
     /// Returns once the queue has changed since `version`.
     private func waitForChange(after version: UInt64) async {
-        await queues.apart(.wait(milliseconds: .max)) { await queues.change(of: region, after: version) }
+        await queues.withStoreReleased(.wait(milliseconds: .max)) { await queues.change(of: region, after: version) }
     }
 
     /// Returns once the queue has changed since `version`, or after the time.
@@ -123,7 +123,7 @@ final class RegionReplay: Sendable {
         defer { queues.board.show(nil, of: region) }
         // This task is cancelled when the function returns.
         async let _: Void? = probes?.run()
-        var progress = Progress(pace: ReplayPace(.standard))
+        var progress = Progress(pace: CongestionControl(.standard))
         while !isEnding {
             let version = queues.signal.version(of: region)
             do throws(HoldfastError) {
@@ -178,7 +178,9 @@ final class RegionReplay: Sendable {
         // Check again, because a shutdown wakes only tasks that are already waiting.
         guard !isEnding else { return }
         // The queue has been replaced by a new one, to which the old state does not apply.
-        if let queue = progress.queue, queue != look.row.number { progress = Progress(pace: ReplayPace(look.settings)) }
+        if let queue = progress.queue, queue != look.row.number {
+            progress = Progress(pace: CongestionControl(look.settings))
+        }
         progress.queue = look.row.number
         progress.isAway = false
         // The end of a pause and new settings take effect at once.
@@ -278,7 +280,7 @@ final class RegionReplay: Sendable {
 
     /// Waits for a part of the time, or for the next heartbeat if one can end the wait; the store is not used meanwhile.
     private func sleep(_ milliseconds: Int64, afterHeartbeat known: UInt64? = nil) async {
-        await queues.apart(.wait(milliseconds: milliseconds)) {
+        await queues.withStoreReleased(.wait(milliseconds: milliseconds)) {
             guard let known else { return await doze(milliseconds) }
             let part = min(milliseconds, Self.lookEveryMilliseconds)
             await queues.heartbeats.wait(for: region, after: known, atMost: part, by: time)

@@ -11,7 +11,7 @@ package protocol ReplayQueues: Sendable {
     /// The store with the queues; nil if another process can have it open.
     var ownStore: ReplayStore? { get }
     var logger: Logger { get }
-    var board: ReplayBoard { get }
+    var board: ConsumerRegistry { get }
     /// Wakes the tasks that wait for a queue to change.
     var signal: QueueSignal { get }
     /// Counts the heartbeats of each region, and wakes the tasks that wait for one.
@@ -48,7 +48,7 @@ package protocol ReplayQueues: Sendable {
     func change(of region: RegionID, after version: UInt64) async
 
     /// Runs a wait or a send, neither of which uses the store.
-    func apart<Value: Sendable>(_ part: ReplayPart, _ body: () async -> Value) async -> Value
+    func withStoreReleased<Value: Sendable>(_ part: ReplayPart, _ body: () async -> Value) async -> Value
 
     /// Changes a queue.
     ///
@@ -96,7 +96,7 @@ extension ReplayQueues {
         await signal.wait(for: region, after: version)
     }
 
-    package func apart<Value: Sendable>(_ part: ReplayPart, _ body: () async -> Value) async -> Value {
+    package func withStoreReleased<Value: Sendable>(_ part: ReplayPart, _ body: () async -> Value) async -> Value {
         await body()
     }
 
@@ -115,7 +115,7 @@ package enum ReplayPart: Sendable {
 }
 
 /// The queues of a standalone store.
-package struct OwnQueues: StoreQueues {
+package struct LocalQueues: StoreQueues {
     let controller: RegionFailoverController
 
     /// Whether a delivery to the acting primary counts as its heartbeat.
@@ -128,7 +128,7 @@ package struct OwnQueues: StoreQueues {
     }
 
     package var store: ReplayStore { controller.store }
-    package var board: ReplayBoard { controller.board }
+    package var board: ConsumerRegistry { controller.board }
     package var source: any TimeSource { controller.clock.source }
     package var now: Timestamp { controller.now }
     package var regions: [RegionID] { controller.configuration.regions }

@@ -117,7 +117,7 @@ public final class ReplayService: Sendable {
         sinks: [RegionID: any ReplayTarget],
         graceMilliseconds: Int64 = 5000
     ) {
-        self.init(OwnQueues(controller), targets: sinks, graceMilliseconds: graceMilliseconds)
+        self.init(LocalQueues(controller), targets: sinks, graceMilliseconds: graceMilliseconds)
     }
 
     /// Creates a service that sends by closures; nothing is sent before ``run()``.
@@ -130,7 +130,7 @@ public final class ReplayService: Sendable {
         sinks: [RegionID: ReplaySink],
         graceMilliseconds: Int64 = 5000
     ) {
-        self.init(OwnQueues(controller), sinks: sinks, graceMilliseconds: graceMilliseconds)
+        self.init(LocalQueues(controller), sinks: sinks, graceMilliseconds: graceMilliseconds)
     }
 
     package convenience init(

@@ -37,7 +37,7 @@ final class WALConnection: Sendable {
     fileprivate let query: RegionService.Query
     fileprivate let change: ReplicatedDatabase.Change
     /// First come, first served, so that a busy writer cannot starve the queue.
-    private let turn = Slots(1)
+    private let turn = AsyncSemaphore(1)
     private let state = Lock(State())
     private let advanced = QueueSignal()
 

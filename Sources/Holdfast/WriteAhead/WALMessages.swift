@@ -82,7 +82,7 @@ struct WALResponse: Sendable {
     }
 
     var encoded: [UInt8] {
-        let members: Members = [
+        let members: JSONFields = [
             "deployment": cursor.deployment, "log": cursor.log, "position": cursor.position, "fits": fits,
         ]
         return ControlMessage("ok", members).linked
@@ -90,11 +90,11 @@ struct WALResponse: Sendable {
 }
 
 extension WALPosition: JSONReadable {
-    package var json: JSON { (["index": index, "tag": tag] as Members).json }
+    package var json: JSON { (["index": index, "tag": tag] as JSONFields).json }
     package static var form: String { "an object with \"index\" and \"tag\"" }
 
     package init?(json: JSON) {
-        guard let members = Members(json: json), let index: UInt64 = try? members.required("index"),
+        guard let members = JSONFields(json: json), let index: UInt64 = try? members.required("index"),
             let tag: UInt64 = try? members.required("tag")
         else { return nil }
         self.init(index: index, tag: tag)
@@ -109,7 +109,7 @@ extension ControllerLink {
 
     /// Appends entries to the write-ahead log, and returns the current fence.
     func append(_ append: WALCommand.Append, _ entries: [WALEntry]) async throws -> UInt64 {
-        let members: Members = [
+        let members: JSONFields = [
             "region": append.region, "log": append.log, "base": append.base, "fence": append.fence,
             "raisesFence": append.raisesFence,
         ]

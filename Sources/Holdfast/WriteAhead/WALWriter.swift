@@ -30,7 +30,7 @@ final class WALWriter: RegionWorker {
     private let link: any ControllerLink
     private let logger: Logger
     private let waiting = Lock<[WALRequest]>([])
-    private let outage = Seldom()
+    private let outage = LogThrottle()
 
     init(_ connection: WALConnection, _ link: any ControllerLink, _ logger: Logger) {
         (self.connection, self.link, self.logger) = (connection, link, logger)
@@ -187,7 +187,7 @@ final class WALWriter: RegionWorker {
             let reached = try? await connection.wait(for: head, atMost: Self.catchUpMilliseconds)
             if reached ?? 0 >= head { return }
         }
-        if outage.turn() != nil {
+        if outage.admit() != nil {
             logger.warning(
                 "Writes cannot reach the write-ahead log; retrying",
                 metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"]

@@ -22,7 +22,7 @@ final class Cluster: Sendable {
     /// The connections to the configured endpoints.
     let configured: [Connection]
     let logging: EtcdLogging
-    private let slots: Slots
+    private let slots: AsyncSemaphore
     private let tokens: Tokens?
     private let connect: @Sendable (Endpoint) -> Connection
     private let state: Mutex<State>
@@ -42,7 +42,7 @@ final class Cluster: Sendable {
         self.connect = connect
         self.configured = configured
         self.logging = logging
-        slots = Slots(configuration.requestsMax)
+        slots = AsyncSemaphore(configuration.requestsMax)
         tokens = configuration.credentials.map { Tokens($0) }
         state = Mutex(State(members: Members(configured)))
     }

@@ -5,14 +5,14 @@ internal import Platform
 /// The log messages of an ``EtcdLog``.
 struct EtcdLogging: Sendable {
     let logger: Logger
-    private let changes = Seldom()
-    private let refusals = Seldom()
+    private let changes = LogThrottle()
+    private let refusals = LogThrottle()
 
     /// Logs a change of the member, but not each one.
     ///
     /// During an outage, each call tries several members per second.
     func memberChanged(from old: Endpoint, to new: Endpoint, _ reason: String) {
-        guard let heldBack = changes.turn() else { return }
+        guard let heldBack = changes.admit() else { return }
         logger.info(
             "Another member of etcd is used",
             metadata: [
@@ -24,7 +24,7 @@ struct EtcdLogging: Sendable {
 
     /// Logs that etcd takes no writes, although it may still answer reads.
     func writeRefused(_ advice: String) {
-        guard refusals.turn() != nil else { return }
+        guard refusals.admit() != nil else { return }
         logger.error(
             "etcd takes no writes, so every change is refused, and no region fails over",
             metadata: ["holdfast.error": "\(advice)"]

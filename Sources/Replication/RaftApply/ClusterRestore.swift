@@ -69,10 +69,10 @@ package struct ClusterRestore: Sendable {
 
     package func run() async throws(HoldfastError) -> Outcome {
         // Lock the source before judging its content, because the files of a running replica lag behind its log.
-        let isBackup = try StoreReader.open(source).look { (view) throws(HoldfastError) in
+        let isBackup = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) in
             view.superblock.backedUp != nil
         }
-        if !isBackup, try !StoreReservation.make(source, Patience(milliseconds: 0)) { throw inUse }
+        if !isBackup, try !StoreReservation.make(source, LockWait(milliseconds: 0)) { throw inUse }
         let found = try Self.read(source)
         let request = "\(found.name) above epoch \(max(epochSeen ?? 0, found.machine.epoch))"
         let (recorded, existing) = (try recordedIdentity(for: request), try await log.existingIdentity())
@@ -159,7 +159,7 @@ package struct ClusterRestore: Sendable {
     // MARK: Reading and refusing
 
     private static func read(_ path: String) throws(HoldfastError) -> Source {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             guard try !view.hasNoDeployment() else { throw HoldfastError.noDeployment.at(path) }
             let rows = try view.regionRows()
             return Source(
@@ -172,7 +172,7 @@ package struct ClusterRestore: Sendable {
     }
 
     private static func appliedIndex(_ path: String) throws(HoldfastError) -> UInt64 {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             try RaftRows.Applied.read(try view.row(RaftRows.appliedKey, in: .raft)).index
         }
     }
@@ -209,7 +209,7 @@ package struct ClusterRestore: Sendable {
             )
         }
         // A replica takes a gap that no operator has cut for damage of its own disk, and all replicas would have it.
-        let damaged = try StoreReader.open(source).look { (view) throws(HoldfastError) -> RegionID? in
+        let damaged = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) -> RegionID? in
             for (region, row) in try view.regionRows() where row.hasGaps {
                 var positions = row.entries
                 try view.forEachRemoval(of: region, queue: row.number, from: row.headPosition) { gap in

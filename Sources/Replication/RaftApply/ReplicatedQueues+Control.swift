@@ -7,7 +7,7 @@ internal import ReplayStore
 extension ReplicatedQueues: ControlTarget {
     var isReplica: Bool { true }
     var machine: FailoverMachine? { replica.stateMachine.machine }
-    var leases: LeaseBook { replica.leases }
+    var leases: LeaseTracker { replica.leases }
     var commandVersion: UInt32 { replica.stateMachine.version }
 
     func newest() async throws(HoldfastError) -> FailoverMachine { try await controller.machine(.linearizable) }

@@ -65,7 +65,7 @@ package struct NodeAPI: Sendable {
     /// The events, and the acting primary as far as this node knows it.
     func response(_ events: [FailoverEvent]) -> APIResponse {
         let machine = backend.target?.machine
-        let members: Members = ["epoch": machine?.epoch, "actingPrimary": machine?.actingPrimary, "events": events]
+        let members: JSONFields = ["epoch": machine?.epoch, "actingPrimary": machine?.actingPrimary, "events": events]
         return .json(members.json)
     }
 }

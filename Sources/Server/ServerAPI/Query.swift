@@ -55,13 +55,13 @@ struct Query: Sendable {
 
     func region(_ parameter: String = "region") throws -> RegionID {
         guard let name = self[parameter] else { throw BadRequest("Give '\(parameter)'.") }
-        return try BodyMembers.region(name.json)
+        return try BodyFields.region(name.json)
     }
 
     func regions() throws -> [RegionID] {
         let names = items.filter { $0.name == "region" }.map(\.value)
         guard !names.isEmpty else { throw BadRequest("Give 'region', once for each region.") }
-        return try names.map { try BodyMembers.region($0.json) }
+        return try names.map { try BodyFields.region($0.json) }
     }
 
     /// The condition that the parameter `epoch` sets.

@@ -82,10 +82,10 @@ extension Journal {
         id: JournalID?,
         after number: UInt64?,
         isNeeded: (_ mark: UInt32) -> Bool
-    ) -> JournalRemains? {
+    ) -> JournalSalvage? {
         guard let id = id ?? findID(in: directory) else { return nil }
         let scan = JournalScan(directory, id: id)
-        var remains = JournalRemains(losses: scan.faults.map { .file($0) })
+        var remains = JournalSalvage(losses: scan.faults.map { .file($0) })
         let needed = scan.records.filter { found in
             number.map { found.key > $0 } ?? isNeeded(found.value.sector.mark)
         }

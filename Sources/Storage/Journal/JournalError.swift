@@ -105,7 +105,7 @@ package struct JournalDamage: Sendable, Hashable {
 }
 
 /// What a damaged journal still has: see ``Journal/salvage(in:id:after:isNeeded:)``.
-package struct JournalRemains: Sendable {
+package struct JournalSalvage: Sendable {
     /// The undamaged records that are needed, in order.
     package var records: [(number: UInt64, content: [UInt8])] = []
     /// The files and the records that cannot be read; needed ones may be among them.

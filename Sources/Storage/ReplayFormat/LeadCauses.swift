@@ -48,8 +48,8 @@ package struct LeadCause: Sendable, Hashable {
 /// ignore this row.
 package struct LeadCauses: Sendable, Hashable {
     package static let key = Key.text("causes")
-    /// A failover has two events, so this covers all failovers that ``KeptChanges`` has.
-    private static let countMax = KeptChanges.eachMax / 2
+    /// A failover has two events, so this covers all failovers that ``RetainedChanges`` has.
+    private static let countMax = RetainedChanges.eachMax / 2
 
     /// The causes by the epoch that each change has begun.
     package private(set) var byEpoch: [UInt64: LeadCause] = [:]

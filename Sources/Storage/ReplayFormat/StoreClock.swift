@@ -66,7 +66,7 @@ package struct StoreClock: Sendable, Hashable {
 
 extension StoreClock {
     /// A jump of the store's time that no running clock has measured.
-    package struct Leap: Sendable, Hashable {
+    package struct ClockJump: Sendable, Hashable {
         package var from: Timestamp
         package var to: Timestamp
         package var milliseconds: Int64 { to.milliseconds(since: from) }
@@ -97,7 +97,7 @@ extension StoreClock {
         slack: Int64 = 0,
         oldest: Timestamp?,
         _ reading: Reading
-    ) -> (clock: StoreClock, leap: Leap?) {
+    ) -> (clock: StoreClock, leap: ClockJump?) {
         if let known, known.boot == reading.boot {
             let from = known.now(reading.elapsed)
             guard from < stored else { return (known, nil) }
@@ -105,7 +105,7 @@ extension StoreClock {
             return (known.moved(to: stored, corrected: stored.milliseconds(since: from), oldest, reading), nil)
         }
         let from = max(stored.advanced(by: slack), known?.changed ?? stored)
-        let leap = Leap(from: from, to: max(from, reading.wall))
+        let leap = ClockJump(from: from, to: max(from, reading.wall))
         let before = known ?? StoreClock(reading)
         // Without the name of the boot, a restart looks like the time between two calls. So only a long jump counts.
         guard leap.milliseconds > (reading.boot == nil ? hour : 0) else {

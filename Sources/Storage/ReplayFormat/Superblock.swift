@@ -31,7 +31,7 @@ package struct Superblock: Sendable, Hashable {
     /// It is also nil if only programs that do not know the row have written to the store.
     package var clock: StoreClock?
     /// What is known of the journal; nil if the store never had one.
-    package var journal: JournalNote?
+    package var journal: JournalMetadata?
     /// What is known of the regions' outboxes; nil until a `RegionService` relays a write.
     package var outbox: OutboxRecord?
 
@@ -125,7 +125,8 @@ package struct Superblock: Sendable, Hashable {
             try backupReader.end("the row 'backup'")
         }
         clock = try fields(.clock).map { (fields) throws(FormatError) in try StoreClock(decoding: fields.span) }
-        journal = try fields(.journal).map { (fields) throws(FormatError) in try JournalNote(decoding: fields.span) }
+        journal = try fields(.journal).map { (fields) throws(FormatError) in try JournalMetadata(decoding: fields.span)
+        }
         outbox = try fields(.outbox).map { (fields) throws(FormatError) in try OutboxRecord(decoding: fields.span) }
         guard (incompatibleFeatures & Self.journalFeature != 0) == (journal?.id != nil) else {
             throw FormatError("the rows 'format' and 'journal' do not agree whether there is a journal")

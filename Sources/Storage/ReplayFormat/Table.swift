@@ -87,8 +87,10 @@ package enum Row {
     /// The row of a journal that is in use has a name of its own. A program that does not know the journal refuses the
     /// store, but its `recover` reads the rows nevertheless. It then reports a damaged row, and not a complete store.
     private static func checksumName(of table: Table, _ key: [UInt8], _ fields: Span<UInt8>) -> String {
-        guard case .superblock = table, key == JournalNote.key, JournalNote.isInUse(fields) else { return table.name }
-        return JournalNote.tableName
+        guard case .superblock = table, key == JournalMetadata.key, JournalMetadata.isInUse(fields) else {
+            return table.name
+        }
+        return JournalMetadata.tableName
     }
 
     /// The value to store in the table with that name.

@@ -17,7 +17,7 @@ package final class ReplayStore: Sendable {
     /// The store's identity.
     package let storeID: StoreID
     package let options: StoreOptions
-    let collector: CallCollector
+    let collector: GroupCommit
     package let codec: FrameCodec
     private let processID = System.processID
     let opened: Lock<Opened?>
@@ -45,7 +45,7 @@ package final class ReplayStore: Sendable {
         _ path: String,
         _ core: StoreCore,
         _ options: StoreOptions,
-        _ collector: CallCollector,
+        _ collector: GroupCommit,
         _ opened: Opened
     ) {
         self.path = path
@@ -103,7 +103,7 @@ package final class ReplayStore: Sendable {
         _ opened: (Result<(ReplayStore, Value), HoldfastError>) -> Void
     ) {
         System.holdBackFileSizeSignal()
-        let collector = CallCollector()
+        let collector = GroupCommit()
         var directory: StoreDirectory?
         var failure: HoldfastError?
         do throws(HoldfastError) {
@@ -123,7 +123,7 @@ package final class ReplayStore: Sendable {
     ///
     /// Throws when the store cannot be opened.
     private static func serve<Value: Sendable>(
-        _ collector: CallCollector,
+        _ collector: GroupCommit,
         _ path: String,
         _ opening: Opening,
         _ cluster: [UInt8]?,
@@ -232,7 +232,7 @@ package final class ReplayStore: Sendable {
     /// Throws if a change would be refused: after a close or a failure, and in a forked child.
     package func checkUsable() throws(HoldfastError) {
         try checkProcess()
-        let error = collector.staged.withLock { $0.poison ?? ($0.isClosing ? CallCollector.closed : nil) }
+        let error = collector.staged.withLock { $0.poison ?? ($0.isClosing ? GroupCommit.closed : nil) }
         if let error { throw error.at(path) }
     }
 
@@ -277,9 +277,9 @@ package final class ReplayStore: Sendable {
             behind: behind
         )
         let answer = await withTaskCancellationHandler {
-            await WaitingTask<CallCollector.Answer>.wait { waiting in
+            await WaitingTask<GroupCommit.Answer>.wait { waiting in
                 let error = collector.submit(bytes: call.bytes) { $0.appends.add(call, waiting) }
-                if let error { waiting.wake(with: CallCollector.Answer(outcome: .refused(error))) }
+                if let error { waiting.wake(with: GroupCommit.Answer(outcome: .refused(error))) }
                 // If the task was cancelled before `submit`, the cancellation handler found no call to remove.
                 if call.isCancelled.load(ordering: .acquiring) { cancel(call) }
             }
@@ -314,7 +314,7 @@ package final class ReplayStore: Sendable {
             code: .cancelled,
             message: "The task was cancelled before anything of the call was queued."
         )
-        waiting.wake(with: CallCollector.Answer(outcome: .refused(error)))
+        waiting.wake(with: GroupCommit.Answer(outcome: .refused(error)))
     }
 
     /// Runs `body` in a transaction, before the waiting appends.
@@ -332,7 +332,7 @@ package final class ReplayStore: Sendable {
         try checkProcess()
         let outcome = Lock<Result<Value, HoldfastError>?>(nil)
         let failure = await withCheckedContinuation { (waiting: CheckedContinuation<HoldfastError?, Never>) in
-            let control = CallCollector.Control(
+            let control = GroupCommit.Control(
                 puts: puts,
                 run: { transaction in
                     let before = transaction.core.changes
@@ -365,7 +365,7 @@ package final class ReplayStore: Sendable {
     package func syncCommits() async throws(HoldfastError) {
         try checkUsable()
         let error = await withCheckedContinuation { (waiting: CheckedContinuation<HoldfastError?, Never>) in
-            let control = CallCollector.Control(
+            let control = GroupCommit.Control(
                 isCheckpoint: true,
                 run: { _ in nil },
                 end: { waiting.resume(returning: $0) }

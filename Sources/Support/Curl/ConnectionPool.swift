@@ -27,7 +27,7 @@ private import CCurl
     deinit { unsafe curl_share_cleanup(handle) }
 
     /// Counts the result of a request; returns whether later requests can use the pool.
-    func isUsable(after result: Result<CurlAnswer, CurlError>) -> Bool {
+    func isUsable(after result: Result<CurlResponse, CurlError>) -> Bool {
         guard case .success(let answer) = result, !answer.isBroken else { return false }
         // New connections would add to the load of a server that asks for less.
         errors = answer.status >= 400 && answer.status != 429 ? errors + 1 : 0

@@ -16,7 +16,7 @@ private import Platform
     private struct Call: Sendable {
         let request: CurlRequest
         let isCancelled: Lock<Bool>
-        let caller: CheckedContinuation<Result<CurlAnswer, CurlError>, Never>
+        let caller: CheckedContinuation<Result<CurlResponse, CurlError>, Never>
     }
 
     /// Each of 256 regions can have a connection for writes and one for probes.
@@ -31,7 +31,7 @@ private import Platform
     private var pools: [Substring: ConnectionPool] = [:]
 
     /// Sends a request, and returns the answer; a cancellation of the task ends the request at once.
-    package static func send(_ request: CurlRequest) async throws(CurlError) -> CurlAnswer {
+    package static func send(_ request: CurlRequest) async throws(CurlError) -> CurlResponse {
         let client = try shared.withLock { shared throws(CurlError) in
             if let shared { return shared }
             let client = try CurlClient()

@@ -37,7 +37,7 @@ package struct CurlRequest: Sendable {
 }
 
 /// The answer of a server.
-package struct CurlAnswer: Sendable {
+package struct CurlResponse: Sendable {
     package internal(set) var status = 0
     /// The headers, by their names in lower case.
     package internal(set) var headers: [String: String] = [:]

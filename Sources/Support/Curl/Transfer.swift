@@ -28,7 +28,7 @@ private import Platform
     private var sent = (bytes: Int64(0), nanoseconds: System.monotonicNanoseconds)
     private var headers: OpaquePointer?
     private let errorText: UnsafeMutablePointer<CChar>
-    private var answer = CurlAnswer()
+    private var answer = CurlResponse()
     private var headBytes = 0
     /// The time at which the headers were complete; until then there is no answer.
     private var answeredNanoseconds: UInt64?
@@ -54,7 +54,7 @@ private import Platform
     }
 
     /// The result; nil while the transfer must go on.
-    func result(isCancelled: Bool) -> Result<CurlAnswer, CurlError>? {
+    func result(isCancelled: Bool) -> Result<CurlResponse, CurlError>? {
         let now = System.monotonicNanoseconds
         if let answeredNanoseconds {
             let limit = wholeBodyBytesMax == nil ? Self.bodyNanosecondsMax : Self.stallNanosecondsMax
@@ -65,7 +65,7 @@ private import Platform
         }
         let bytes = unsafe holdfast_curl_sent_bytes(handle)
         if bytes > sent.bytes { sent = (bytes, now) }
-        func failure(_ reason: String) -> Result<CurlAnswer, CurlError> {
+        func failure(_ reason: String) -> Result<CurlResponse, CurlError> {
             .failure(CurlError(reason: reason, isSent: sent.bytes > 0, isUnanswered: code == CURLE_GOT_NOTHING))
         }
         if let code { return failure(reason(code)) }

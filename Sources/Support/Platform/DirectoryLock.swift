@@ -47,7 +47,7 @@ package final class DirectoryLock: Sendable {
     package static func attempt(
         _ directory: String,
         beside data: String,
-        _ patience: Patience = .none
+        _ patience: LockWait = .none
     ) throws(SystemError) -> Attempt {
         let isNew = !FileSystem.exists(directory + "/LOCK")
         let lock: FileLock
@@ -72,7 +72,7 @@ package final class DirectoryLock: Sendable {
         beside data: String,
         _ access: CInt,
         _ kind: File.OpenFileLock,
-        _ patience: Patience
+        _ patience: LockWait
     ) throws(SystemError) -> FileLock.Attempt {
         var triesLeft = 16
         while true {
@@ -120,7 +120,7 @@ package final class DirectoryLock: Sendable {
     package static func attemptShared(
         _ directory: String,
         beside data: String,
-        _ patience: Patience = .none
+        _ patience: LockWait = .none
     ) throws(SystemError) -> Attempt? {
         do throws(SystemError) {
             switch try attempt(directory, beside: data, O_RDONLY, .shared, patience) {

@@ -172,13 +172,13 @@ package struct FileIdentity: Sendable, Hashable {
         guard let question = unreadQuestion else { return true }
         var unread: CInt = 0
         while unsafe ioctl(descriptor, question, &unread) == 0, unread > 0 {
-            if isReaderGone(within: Self.lookMilliseconds) { return false }
+            if isReaderGone(within: Self.readMilliseconds) { return false }
         }
         return !isReaderGone(within: milliseconds)
     }
 
     /// The interval for checking whether the reader has read everything, because the system sends no notification.
-    private static let lookMilliseconds: CInt = 5
+    private static let readMilliseconds: CInt = 5
 
     /// The `ioctl` request for the number of unread bytes; nil for anything but a pipe or a socket.
     private var unreadQuestion: UInt? {

@@ -36,7 +36,7 @@ package final class FileLock: Sendable {
     package static func attempt(
         _ path: String,
         beside data: String,
-        _ patience: Patience = .none
+        _ patience: LockWait = .none
     ) throws(SystemError) -> Attempt {
         try attempt(path, beside: data, O_RDWR, .exclusive, patience) { _ in nil }
     }
@@ -47,7 +47,7 @@ package final class FileLock: Sendable {
         beside data: String,
         _ access: CInt,
         _ lock: File.OpenFileLock,
-        _ patience: Patience,
+        _ patience: LockWait,
         holder: (File) -> String?
     ) throws(SystemError) -> Attempt {
         let file = try ForkTable.enter { () throws(SystemError) in

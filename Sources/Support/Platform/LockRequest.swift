@@ -47,7 +47,7 @@ private import Glibc
 }
 
 /// How long to wait for a lock, and what to do if that takes long.
-package struct Patience {
+package struct LockWait {
     private let milliseconds: Int64
     private let slow: () -> Void
     /// Ends the wait early by returning true; it is asked 50 times a second.

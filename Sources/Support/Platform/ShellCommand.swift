@@ -39,16 +39,20 @@ package struct ShellCommand: Sendable {
     /// cancelled, every process of the group is killed. Background processes of the shell continue, also after this
     /// process has ended.
     ///
-    /// - Parameter talk: Called on a separate thread with the command's output on standard error.
+    /// - Parameter errorOutput: Called on a separate thread with the command's output on standard error.
     /// - Returns: The command's result.
     /// - Throws: ``SystemError`` if the command could not be started or monitored.
-    package func run(_ talk: @escaping @Sendable ([UInt8]) -> Void = { _ in }) async throws(SystemError) -> Outcome {
+    package func run(_ errorOutput: @escaping @Sendable ([UInt8]) -> Void = { _ in }) async throws(SystemError)
+        -> Outcome
+    {
         let stop = try File.pipe("stop")
         let outcome: Result<Outcome, SystemError> = await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
                 do throws(SystemError) {
                     try startThread(name: "holdfast-command") {
-                        continuation.resume(returning: Result { () throws(SystemError) in try run(stop.read, talk) })
+                        continuation.resume(
+                            returning: Result { () throws(SystemError) in try run(stop.read, errorOutput) }
+                        )
                     }
                 } catch {
                     continuation.resume(returning: .failure(error))
@@ -63,7 +67,7 @@ package struct ShellCommand: Sendable {
 
     // MARK: On the thread
 
-    private func run(_ stop: File, _ talk: ([UInt8]) -> Void) throws(SystemError) -> Outcome {
+    private func run(_ stop: File, _ errorOutput: ([UInt8]) -> Void) throws(SystemError) -> Outcome {
         let (process, standardError, standardInput) = try start()
         var lastLine = LastLine()
         var isStopped = false
@@ -76,13 +80,13 @@ package struct ShellCommand: Sendable {
                 isStopped = true
                 process.kill()
             }
-            if ready[0] { hasErrors = Self.pass(standardError, &lastLine, talk) }
+            if ready[0] { hasErrors = Self.pass(standardError, &lastLine, errorOutput) }
             guard let ending = try process.look() else { continue }
             // Read the output that the command wrote before its end. Do not wait for background processes, which can
             // write more.
             var left = 64
             while left > 0, hasErrors, File.wait(toRead: [standardError], milliseconds: 0)[0] {
-                hasErrors = Self.pass(standardError, &lastLine, talk)
+                hasErrors = Self.pass(standardError, &lastLine, errorOutput)
                 left -= 1
             }
             if hasErrors { handOver(standardError) }
@@ -102,10 +106,10 @@ package struct ShellCommand: Sendable {
     }
 
     /// Reads the available data; returns false at the end.
-    private static func pass(_ file: File, _ lastLine: inout LastLine, _ talk: ([UInt8]) -> Void) -> Bool {
+    private static func pass(_ file: File, _ lastLine: inout LastLine, _ errorOutput: ([UInt8]) -> Void) -> Bool {
         guard let bytes = try? file.read(atMost: 16 << 10), !bytes.isEmpty else { return false }
         lastLine.take(bytes)
-        talk(bytes)
+        errorOutput(bytes)
         return true
     }
 

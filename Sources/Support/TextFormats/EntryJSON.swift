@@ -27,12 +27,12 @@ extension QueueEntry {
 
 extension OutstandingWrite {
     package func members(_ form: ValueForm) -> [(String, JSON)] {
-        var list = MemberList()
+        var list = FieldList()
         addMembers(to: &list, form)
         return list.members
     }
 
-    fileprivate func addMembers(to object: inout some ObjectMembers, _ form: ValueForm) {
+    fileprivate func addMembers(to object: inout some ObjectFields, _ form: ValueForm) {
         object.add(.origin) { $0.append(quoting: origin.rawValue) }
         object.add(.incarnation) { $0.append(decimal: incarnation) }
         object.add(.sequence) { $0.append(decimal: sequence) }
@@ -47,12 +47,12 @@ extension OutstandingWrite {
 extension ValueForm {
     /// The JSON members for `bytes`, with names that start with `name`.
     package func members(_ name: String, _ bytes: [UInt8]) -> [(String, JSON)] {
-        var list = MemberList()
+        var list = FieldList()
         addMember(to: &list, BytesName(name), bytes)
         return list.members
     }
 
-    fileprivate func addMember(to object: inout some ObjectMembers, _ name: BytesName, _ bytes: [UInt8]) {
+    fileprivate func addMember(to object: inout some ObjectFields, _ name: BytesName, _ bytes: [UInt8]) {
         switch self {
         case .none: break
         case .lengthAndHash:

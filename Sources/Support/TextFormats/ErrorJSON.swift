@@ -24,20 +24,20 @@ extension HoldfastError {
 
 extension HoldfastError {
     /// The members from which another process rebuilds the error; they omit the path, which can differ there.
-    package var allMembers: Members {
+    package var allMembers: JSONFields {
         let marks = text.parts.contains { $0.meaning != nil }
-        let more: Members = [
+        let more: JSONFields = [
             "neverFits": neverFits ? true : nil, "cause": cause?.description, "reason": reason?.rawValue,
             "parts": marks ? text.parts.map { Self.members(of: $0.words, $0.meaning) } : nil,
         ]
-        return Members(members.filter { $0.0 != "path" } + more.all)
+        return JSONFields(members.filter { $0.0 != "path" } + more.all)
     }
 
     /// Reads ``allMembers``; the code of a newer version becomes `unknownCommand`.
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         var parts: [(words: String, meaning: ErrorText.Meaning?)] = []
-        let whole: Members = ["words": try members.required("message", String.self)]
-        for part in try members.optional("parts", [Members].self) ?? [whole] {
+        let whole: JSONFields = ["words": try members.required("message", String.self)]
+        for part in try members.optional("parts", [JSONFields].self) ?? [whole] {
             parts.append((try part.required("words"), try Self.meaning(part)))
         }
         let code = Code(name: try members.required("code")) ?? .unknownCommand
@@ -53,7 +53,7 @@ extension HoldfastError {
         cause = try members.optional("cause").flatMap(Code.init(name:))
         reason = try members.optional("reason").flatMap(Reason.init(rawValue:))
         guard let origin: RegionID = try members.optional("origin") else { return }
-        func identity(_ members: Members) throws(JSONError) -> WriteIdentity {
+        func identity(_ members: JSONFields) throws(JSONError) -> WriteIdentity {
             WriteIdentity(
                 origin: origin,
                 incarnation: try members.required("incarnation"),
@@ -61,10 +61,10 @@ extension HoldfastError {
             )
         }
         self.identity = try identity(members)
-        if let floor: Members = try members.optional("floor") { self.floor = try identity(floor) }
+        if let floor: JSONFields = try members.optional("floor") { self.floor = try identity(floor) }
     }
 
-    private static func members(of words: String, _ meaning: ErrorText.Meaning?) -> Members {
+    private static func members(of words: String, _ meaning: ErrorText.Meaning?) -> JSONFields {
         switch meaning {
         case nil: ["words": words]
         case .difference(let index)?: ["words": words, "meaning": "difference", "index": index]
@@ -72,7 +72,7 @@ extension HoldfastError {
         }
     }
 
-    private static func meaning(_ part: Members) throws(JSONError) -> ErrorText.Meaning? {
+    private static func meaning(_ part: JSONFields) throws(JSONError) -> ErrorText.Meaning? {
         switch try part.optional("meaning", String.self) {
         case "difference": .difference(from: try part.required("index"))
         case "owner": .owner

@@ -23,13 +23,13 @@ extension FailoverEvent: JSONReadable {
     package static var form: String { "an event" }
 
     package init?(json: JSON) {
-        guard let members = Members(json: json), let kind = try? Self.kind(members),
+        guard let members = JSONFields(json: json), let kind = try? Self.kind(members),
             let at = try? members.required("atMs", Timestamp.self)
         else { return nil }
         self.init(kind: kind, at: at, region: try? members.optional("region"))
     }
 
-    private static func kind(_ members: Members) throws(JSONError) -> Kind? {
+    private static func kind(_ members: JSONFields) throws(JSONError) -> Kind? {
         switch try members.required("event", String.self) {
         case let name where name == "promoted" || name == "switchedOver":
             let kind = name == "promoted" ? Kind.promoted : Kind.switchedOver
@@ -69,7 +69,7 @@ extension QueueSummary: JSONReadable {
     package static var form: String { "the state of a queue" }
 
     package init?(json: JSON) {
-        guard let members = Members(json: json) else { return nil }
+        guard let members = JSONFields(json: json) else { return nil }
         do throws(JSONError) {
             self.init(
                 entries: try members.required("entries"),

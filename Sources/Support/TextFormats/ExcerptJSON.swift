@@ -5,11 +5,11 @@ package import ReplayStore
 // The request and the response of `POST /read`.
 
 extension RowExcerpt.Range {
-    fileprivate var members: Members {
+    fileprivate var members: JSONFields {
         ["table": table.name, "start": base64Text(start), "bytes": bytes, "values": hasValues]
     }
 
-    fileprivate init(_ members: Members) throws(JSONError) {
+    fileprivate init(_ members: JSONFields) throws(JSONError) {
         let start = try decoded(try members.optional("start") ?? "")
         // LMDB refuses a longer key.
         guard start.count <= 511 else { throw JSONError("\"start\" has more than 511 bytes") }
@@ -23,33 +23,33 @@ extension RowExcerpt.Range {
 }
 
 extension RowExcerpt.Request {
-    package var json: JSON { (["ranges": ranges.map(\.members), "space": includesSpace] as Members).json }
+    package var json: JSON { (["ranges": ranges.map(\.members), "space": includesSpace] as JSONFields).json }
 
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         self.init(
-            try members.required("ranges", [Members].self).map(RowExcerpt.Range.init),
+            try members.required("ranges", [JSONFields].self).map(RowExcerpt.Range.init),
             includesSpace: try members.optional("space") ?? false
         )
     }
 }
 
 extension RowExcerpt {
-    package var members: Members {
-        let parts = parts.map { part -> Members in
+    package var members: JSONFields {
+        let parts = parts.map { part -> JSONFields in
             let rows = part.rows.map { [base64Text($0.key), base64Text($0.value)] }
             return ["range": part.range.members, "rows": rows, "last": part.isLast]
         }
         return [
-            "tables": Members(counts.map { ($0.key.name, $0.value.json) }.sorted { $0.0 < $1.0 }), "parts": parts,
+            "tables": JSONFields(counts.map { ($0.key.name, $0.value.json) }.sorted { $0.0 < $1.0 }), "parts": parts,
             "lastTransaction": space?.lastTransaction, "freeBytes": space?.freeBytes, "fileBytes": fileBytes,
         ]
     }
 
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         self.init()
-        let tables: Members = try members.required("tables")
+        let tables: JSONFields = try members.required("tables")
         for (name, _) in tables.all { counts[try Table(json: name)] = try tables.required(name, Int.self) }
-        for part in try members.required("parts", [Members].self) {
+        for part in try members.required("parts", [JSONFields].self) {
             var rows: [(key: [UInt8], value: [UInt8])] = []
             for row in try part.required("rows", [[String]].self) {
                 guard row.count == 2 else { throw JSONError("a row is not a key and a value") }

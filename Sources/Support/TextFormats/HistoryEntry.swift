@@ -19,11 +19,11 @@ package enum HistoryEntry: Sendable, JSONValue {
     package var json: JSON {
         switch self {
         case .event(_, let event, let cause):
-            guard let cause, let members = Members(json: event.json) else { return event.json }
+            guard let cause, let members = JSONFields(json: event.json) else { return event.json }
             return .object(members.all + cause.members.all)
         case .removal(let removal):
             let intent = removal.intent
-            let members: Members = [
+            let members: JSONFields = [
                 "event": removal.name, "region": intent.region, "atMs": removal.at, "entries": removal.entries,
                 "first": intent.positions.lowerBound, "last": intent.positions.upperBound,
                 "target": intent.target.isEmpty ? nil : intent.target,
@@ -45,13 +45,13 @@ extension Removal {
 }
 
 extension LeadCause {
-    fileprivate var members: Members { ["by": caller, "reason": reason.isEmpty ? nil : reason] }
+    fileprivate var members: JSONFields { ["by": caller, "reason": reason.isEmpty ? nil : reason] }
 }
 
 extension StoreView {
     /// The history, oldest first.
     package func historyEntries() throws(HoldfastError) -> [HistoryEntry] {
-        let kept = keptChanges()
+        let kept = retainedChanges()
         var (entries, removals) = ([HistoryEntry](), kept.removals[...])
         for (number, event) in try longHistory() {
             while let removal = removals.first, removal.nextEvent <= number {

@@ -95,7 +95,7 @@ extension Array: JSONReadable where Element: JSONReadable {
 }
 
 /// The members of a JSON object, to be read by their names; null counts as absent.
-package struct Members: Sendable, ExpressibleByDictionaryLiteral, JSONReadable {
+package struct JSONFields: Sendable, ExpressibleByDictionaryLiteral, JSONReadable {
     package var all: [(String, JSON)]
 
     package init(_ all: [(String, JSON)]) { self.all = all }

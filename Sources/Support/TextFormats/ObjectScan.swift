@@ -8,7 +8,7 @@ struct ObjectScan {
     }
 
     /// The context of an object in the input.
-    struct Surroundings {
+    struct InputContext {
         /// Whether a carriage return ends a line, and is not just white space.
         var returnsEndLines = false
         var isInArray = false
@@ -59,7 +59,7 @@ struct ObjectScan {
     mutating func passOver() { (start, phase, isBroken) = (index, .broken, true) }
 
     /// Scans the available bytes; returns true when the end of the object is found.
-    mutating func run(_ bytes: Span<UInt8>, _ around: Surroundings) -> Bool {
+    mutating func run(_ bytes: Span<UInt8>, _ around: InputContext) -> Bool {
         while index < bytes.count {
             let isFound =
                 switch phase {
@@ -94,7 +94,7 @@ struct ObjectScan {
     }
 
     /// Scans the object itself; returns true if another object starts before its closing brace.
-    private mutating func scan(_ bytes: Span<UInt8>, _ around: Surroundings) -> Bool {
+    private mutating func scan(_ bytes: Span<UInt8>, _ around: InputContext) -> Bool {
         // This loop scans most bytes, so it uses a local variable instead of storing a member each time.
         var place = index
         defer { index = max(index, place) }
@@ -183,7 +183,7 @@ struct ObjectScan {
     private var isInside: Bool { index - lineStart > column }
 
     /// Checks the text after the closing brace; returns true if it is valid.
-    private mutating func follow(_ byte: UInt8, _ around: Surroundings) -> Bool {
+    private mutating func follow(_ byte: UInt8, _ around: InputContext) -> Bool {
         if around.isLineEnd(byte) {
             endsLine = true
             return true
@@ -200,7 +200,7 @@ struct ObjectScan {
     }
 
     /// Searches for the end of an invalid object.
-    private mutating func skip(_ byte: UInt8, _ around: Surroundings) -> Bool {
+    private mutating func skip(_ byte: UInt8, _ around: InputContext) -> Bool {
         if isLineStart, byte > 0x20 || byte == 0x1E {
             isLineStart = false
             if !isInside {

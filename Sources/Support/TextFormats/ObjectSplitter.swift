@@ -12,7 +12,7 @@ package struct ObjectSplitter {
 
     private let lengthMax: Int
     private var decoder = TextDecoder()
-    private var around = ObjectScan.Surroundings()
+    private var around = ObjectScan.InputContext()
     private var bytes: [UInt8] = []
     private var index = 0
     private var line: UInt64 = 1

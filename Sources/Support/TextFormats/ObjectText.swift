@@ -1,13 +1,13 @@
 internal import Bytes
 
 /// Takes the members of an object, one after the other.
-protocol ObjectMembers {
+protocol ObjectFields {
     /// `value`: Adds the member's value to a text.
     mutating func add(_ name: MemberName, _ value: (inout [UInt8]) -> Void)
 }
 
 /// An object that is written as text at once, without a value for each member.
-struct ObjectText: ObjectMembers {
+struct ObjectText: ObjectFields {
     private var text: [UInt8] = []
 
     init(capacity: Int) { text.reserveCapacity(capacity) }
@@ -27,7 +27,7 @@ struct ObjectText: ObjectMembers {
 }
 
 /// A list of members, to which others can be added.
-struct MemberList: ObjectMembers {
+struct FieldList: ObjectFields {
     private(set) var members: [(String, JSON)] = []
 
     mutating func add(_ name: MemberName, _ value: (inout [UInt8]) -> Void) {

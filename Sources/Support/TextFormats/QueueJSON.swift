@@ -14,7 +14,7 @@ extension AppendReceipt: JSONValue {
     }
 
     /// Reads a receipt, but for its events and its durability.
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         let first: UInt64 = try members.required("first")
         let (end, overflow) = first.addingReportingOverflow(try members.required("accepted"))
         guard first > 0, !overflow else { throw JSONError("the positions of a receipt are invalid") }
@@ -30,14 +30,14 @@ extension AppendReceipt: JSONValue {
 }
 
 extension QueueLimits {
-    package var members: Members {
+    package var members: JSONFields {
         [
             "entries": entriesMax, "bytes": bytesMax, "ageMs": ageMaxMilliseconds, "overflow": overflow.name,
             "sharePercent": sharePercent,
         ]
     }
 
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         self.init(
             entriesMax: try members.optional("entries"),
             bytesMax: try members.optional("bytes"),
@@ -50,8 +50,8 @@ extension QueueLimits {
 
 extension ReplaySettings {
     /// The settings, with the same names as in the output of `holdfast region replay`.
-    package func members(_ region: RegionID) -> Members {
-        Members([
+    package func members(_ region: RegionID) -> JSONFields {
+        JSONFields([
             ("region", region.json), ("batchEntries", batchEntriesMax.json), ("batchBytes", batchBytesMax.json),
             ("rate", entriesPerSecondMax.json), ("bytesRate", bytesPerSecondMax.json),
             ("timeoutMs", timeoutMilliseconds.json), ("attemptsMax", attemptsMax.json),
@@ -61,7 +61,7 @@ extension ReplaySettings {
     }
 
     /// Reads settings; those that are absent get their default.
-    package init(_ members: Members) throws(JSONError) {
+    package init(_ members: JSONFields) throws(JSONError) {
         let usual = Self.standard
         self.init(
             batchEntriesMax: try members.optional("batchEntries") ?? usual.batchEntriesMax,

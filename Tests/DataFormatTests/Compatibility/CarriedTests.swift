@@ -16,7 +16,7 @@ import Testing
     /// The row of a region counts the bytes of its blocks. Since these are rewritten, that number is left out. So is the
     /// mark of a region that needs a resynchronisation, which a restored store has.
     private func rows(_ path: String) throws -> [String: [[UInt8]: [UInt8]]] {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             var rows: [String: [[UInt8]: [UInt8]]] = [:]
             for table in view.tables {
                 switch table {
@@ -68,7 +68,7 @@ import Testing
             }
         let dump = way == .load ? try Tool.run(["dump", path]).output : ""
         let outcome = try Tool.run(words, input: dump)
-        try #require(outcome.status == 0, "\(outcome.output)\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.output)\(outcome.errorOutput)")
         let after = try rows([.inPlace, .upgrade].contains(way) ? path : copy)
         #expect(after.keys.sorted() == before.keys.sorted())
         for (table, pairs) in before {

@@ -66,7 +66,7 @@ private enum Kept {
     @Test("an old store continues its write-ahead log, and remembers its outboxes") func wal() async throws {
         try Fixture(name: "wal").copy(to: path)
         let controller = try await RegionFailoverController.open(at: path, options: .testing())
-        let (stored, outbox) = try await OwnQueues(controller).read { (view) throws(HoldfastError) in
+        let (stored, outbox) = try await LocalQueues(controller).read { (view) throws(HoldfastError) in
             (try view.wal(), view.superblock.outbox)
         }
         let wal = try #require(stored)
@@ -100,19 +100,19 @@ private enum Kept {
         let line = #"{"origin":"af","incarnation":9,"sequence":1,"key":"new","value":"write"}"# + "\n"
         for region in before.keys.sorted() {
             let appended = try Tool.run(["append", path, "--region", region, "--print-acks"], input: line + line)
-            #expect(appended.status == 0, "\(fixture): \(appended.talk)")
+            #expect(appended.status == 0, "\(fixture): \(appended.errorOutput)")
             let next = try #require(before[region]?["nextPosition"] as? Int)
             let receipt = try #require(try object(appended.output))
             #expect(["first", "through"].allSatisfy { receipt[$0] as? Int == next }, "\(fixture): \(receipt)")
             #expect(["accepted", "duplicates"].allSatisfy { receipt[$0] as? Int == 1 }, "\(fixture): \(receipt)")
             let got = try Tool.run(["get", path, "--region", region, "--position", "\(next)", "--values", "utf8"])
-            #expect(try object(got.output)?["value"] as? String == "write", "\(fixture): \(got.talk)")
+            #expect(try object(got.output)?["value"] as? String == "write", "\(fixture): \(got.errorOutput)")
         }
         try check(fixture)
         for (region, queue) in try queues() {
             let last = try #require(queue["nextPosition"] as? Int) - 1
             let acknowledged = try Tool.run(["ack", path, "--region", region, "--through", "\(last)"])
-            #expect(acknowledged.status == 0, "\(fixture): \(acknowledged.talk)")
+            #expect(acknowledged.status == 0, "\(fixture): \(acknowledged.errorOutput)")
         }
         for queue in try queues().values { #expect(queue["entries"] as? Int == 0) }
         try check(fixture)
@@ -130,7 +130,7 @@ private enum Kept {
             try fixture.copy(to: path)
             // The first opening after a restart of the machine can change the end of a pause.
             let opened = try Tool.run(["ack", path, "--region", "eu", "--through", "0"])
-            #expect(opened.status == 0, "\(opened.talk)")
+            #expect(opened.status == 0, "\(opened.errorOutput)")
             let before = try Tool.run(["digest", path, "--format", "json"])
             // Queued entries were accepted before, so the same lines are all duplicates.
             let dump = try Tool.run(["dump", path, "--entries-only"])
@@ -140,7 +140,7 @@ private enum Kept {
                 ["append", path, "--region", "eu", "--format", "json"],
                 input: entries.joined(separator: "\n") + "\n"
             )
-            #expect(again.status == 0, "\(again.talk)")
+            #expect(again.status == 0, "\(again.errorOutput)")
             let digest = try Tool.run(["digest", path, "--format", "json"])
             #expect(try object(digest.output)?["digest"] as? String == object(before.output)?["digest"] as? String)
         }
@@ -160,8 +160,8 @@ private enum Kept {
         if status == 78 { verbs.append(["recover", "--to", directory.appending("recovered")]) }
         for verb in verbs {
             let outcome = try Tool.run([verb[0], path] + verb.dropFirst())
-            #expect(outcome.status == status, "\(verb): \(outcome.talk)")
-            for words in advice { #expect(outcome.talk.contains(words), "\(verb): \(outcome.talk)") }
+            #expect(outcome.status == status, "\(verb): \(outcome.errorOutput)")
+            for words in advice { #expect(outcome.errorOutput.contains(words), "\(verb): \(outcome.errorOutput)") }
         }
         #expect(try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb")) == data)
     }
@@ -182,7 +182,7 @@ private enum Kept {
         ] {
             let outcome = try Tool.run([verb[0], path] + verb.dropFirst(), input: line)
             #expect(outcome.status != 0 && !outcome.isSignalled, "\(verb)")
-            #expect(outcome.talk.contains(words), "\(verb): \(outcome.talk)")
+            #expect(outcome.errorOutput.contains(words), "\(verb): \(outcome.errorOutput)")
         }
         #expect(try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb")) == data)
     }

@@ -92,7 +92,7 @@ private struct FrameCodecs {
             let path = directory.appending(fixture.name)
             try fixture.copy(to: path)
             let reader = try StoreReader.open(path)
-            let pairs = try reader.look { (view) throws(HoldfastError) -> [(Table, [UInt8], [UInt8])] in
+            let pairs = try reader.withSnapshot { (view) throws(HoldfastError) -> [(Table, [UInt8], [UInt8])] in
                 var pairs: [(Table, [UInt8], [UInt8])] = []
                 for table in view.tables {
                     try view.scan(table) { (key, value) throws(HoldfastError) in
@@ -127,7 +127,7 @@ private struct FrameCodecs {
         #expect(uses.roles.count == 4 && uses.states.count == 4, "\(uses.roles) \(uses.states)")
         #expect(uses.settingsFlags == 7 && uses.exhaustions == Set(ReplaySettings.Exhaustion.allCases))
         #expect(uses.limitFlags == 3)
-        // No program opens an incomplete store. `KeptChanges` has rows with names of their own.
+        // No program opens an incomplete store. `RetainedChanges` has rows with names of their own.
         let names = Set(Superblock.Name.allCases.map(\.rawValue)).subtracting(["incomplete"]).union([
             "changes", "removals", "departures",
         ])

@@ -326,7 +326,7 @@ struct FixtureMaker {
     /// Relays a late write of an outbox, and then starts a write-ahead log with one entry and one diverged database.
     private func makeWAL() async throws {
         let controller = try await create("wal")
-        let queues = OwnQueues(controller)
+        let queues = LocalQueues(controller)
         try await queues.append(fromOutbox: [Self.write(2, origin: "eu")], to: ["us"])
         try await controller.acknowledge("us", through: 1)
         _ = try await controller.execute(.wal(.start(nonce: 1)))

@@ -36,7 +36,7 @@ import Testing
 
     /// The last key of each table whose rows a copy must keep unchanged, or must be able to read.
     private static func pairs(_ path: String) throws -> [Table: [UInt8]] {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             var keys: [Table: [UInt8]] = [.superblock: Key.text(Superblock.Name.queues.rawValue)]
             for table in view.tables where table.hasRows && table != .superblock && table != .dictionaries {
                 try view.scan(table) { (key, _) throws(HoldfastError) in

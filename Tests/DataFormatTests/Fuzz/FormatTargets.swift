@@ -31,7 +31,7 @@ struct Seeds {
             let path = directory.appending(name)
             try Fixture(name: name).copy(to: path)
             let reader = try StoreReader.open(path)
-            let found = try reader.look { (view) throws(HoldfastError) -> ([Row], [[UInt8]]) in
+            let found = try reader.withSnapshot { (view) throws(HoldfastError) -> ([Row], [[UInt8]]) in
                 var (rows, blocks): ([Row], [[UInt8]]) = ([], [])
                 try view.loadDictionaries(into: codec)
                 for table in view.tables {
@@ -62,7 +62,7 @@ enum FormatTargets {
     static let all: [FuzzTarget] = [
         frame, block, zstd, row("regions", regionRow), row("seen", seenRow), row("dead", deadRow), row("lost", lostRow),
         row("controller", controllerRow), row("history", historyRow), row("dictionaries", dictionaryRow),
-        row("superblock", superblockRow), keptChanges,
+        row("superblock", superblockRow), retainedChanges,
     ]
 
     // MARK: Blocks
@@ -256,21 +256,21 @@ enum FormatTargets {
     }
 
     /// The rows of the superblock that store changes, removals and departures.
-    private static let keptChanges = FuzzTarget(
+    private static let retainedChanges = FuzzTarget(
         name: "kept-changes",
         allowance: 1 << 20,
         seeds: {
             let directory = try TemporaryDirectory()
             try Fixture(name: "removed").copy(to: directory.appending("store"))
-            let kept = try StoreReader.open(directory.appending("store")).look { (view) throws(HoldfastError) in
-                try view.keptChanges()
+            let kept = try StoreReader.open(directory.appending("store")).withSnapshot { (view) throws(HoldfastError) in
+                try view.retainedChanges()
             }
             return kept.rows.map { [UInt8($0.key.count)] + $0.key + $0.fields }
         },
         decode: { input in
             guard let length = input.first.map(Int.init), length < input.count else { return false }
             let (key, fields) = (Array(input[1..<(length + 1)]), Array(input[(length + 1)...]))
-            var (kept, again) = (KeptChanges(), KeptChanges())
+            var (kept, again) = (RetainedChanges(), RetainedChanges())
             guard (try? kept.merge(row: key, fields.span)) == true else { return false }
             for row in kept.rows { _ = try again.merge(row: row.key, row.fields.span) }
             try same(again.departures, kept.departures)

@@ -48,9 +48,9 @@ struct FuzzNote: Sendable {
     }
 
     /// What the process printed when it trapped.
-    var talk: String {
-        let talk = (try? Data(contentsOf: URL(fileURLWithPath: path + ".talk"))) ?? Data()
-        return String(decoding: talk.prefix(6000), as: UTF8.self)
+    var errorOutput: String {
+        let errorOutput = (try? Data(contentsOf: URL(fileURLWithPath: path + ".stderr"))) ?? Data()
+        return String(decoding: errorOutput.prefix(6000), as: UTF8.self)
     }
 
     func tell(_ report: String) { try? Data(report.utf8).write(to: URL(fileURLWithPath: path + ".report")) }
@@ -143,7 +143,7 @@ struct FuzzRun {
         // Keep temporary files in memory, where no disk slows the test down, and drop the output of verbs.
         if unsafe access("/dev/shm", W_OK) == 0 { unsafe setenv("TMPDIR", "/dev/shm", 1) }
         dup2(unsafe open("/dev/null", O_WRONLY), 1)
-        dup2(unsafe open(path + ".talk", O_WRONLY | O_CREAT, 0o600), 2)
+        dup2(unsafe open(path + ".stderr", O_WRONLY | O_CREAT, 0o600), 2)
         // A large allocation would be mapped instead of extending the heap, and the measurement would miss it.
         var most = rlimit(rlim_cur: 2 << 30, rlim_max: 2 << 30)
         unsafe setrlimit(__rlimit_resource_t(UInt32(RLIMIT_DATA.rawValue)), &most)

@@ -44,7 +44,7 @@ private enum Plan {
         guard let report = note.report, !report.hasPrefix("broken") else {
             let input = try #require(note.input, "\(name): the process ended before its first input")
             let line = "\(name)-seed-\(seed) \(Data(input).base64EncodedString())"
-            let what = note.report ?? "the process was ended. \(note.talk)"
+            let what = note.report ?? "the process was ended. \(note.errorOutput)"
             Issue.record("\(name): \(what)\nFor Corpus/\(name).txt:\n\(line)")
             return
         }

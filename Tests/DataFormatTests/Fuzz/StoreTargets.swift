@@ -132,7 +132,7 @@ enum StoreTargets {
             report = try StoreRecover.run(
                 path,
                 to: made,
-                knowing: StoreRecover.Knowledge(local: "us", epoch: 1),
+                knowing: StoreRecover.Overrides(local: "us", epoch: 1),
                 now: now
             )
         } catch {

@@ -108,7 +108,7 @@ private func writeUntilKilled(_ directory: String, seed: UInt64) throws {
         }
 
         /// Reads again and again, until there are enough results or the writer has ended.
-        mutating func lookOften(_ directory: String, _ notes: Notes, while isRunning: Lock<Bool>) {
+        mutating func readRepeatedly(_ directory: String, _ notes: Notes, while isRunning: Lock<Bool>) {
             // The writer must end in any case.
             defer { try? notes.set(.end, 1) }
             var old: UInt64 = 0
@@ -138,7 +138,7 @@ private func writeUntilKilled(_ directory: String, seed: UInt64) throws {
         // Use a separate thread, because waiting for a process blocks one of the few threads that tasks share.
         try startThread(name: "reader") {
             var seen = Seen()
-            seen.lookOften(directory.path, notes, while: isRunning)
+            seen.readRepeatedly(directory.path, notes, while: isRunning)
             result.yield(seen)
             result.finish()
         }

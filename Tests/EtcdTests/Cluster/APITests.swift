@@ -25,7 +25,7 @@ struct APITests {
             program: "/usr/bin/env",
             environment: ["HOLDFAST_PROGRAMS": Tool.path(""), "PYTHONPATH": Tool.source("Tests/API").path]
         )
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
     }
 }
 #endif

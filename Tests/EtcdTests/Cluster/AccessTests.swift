@@ -93,12 +93,12 @@ struct AccessTests {
         }
         let all = cluster.options
         let good = try await status(all)
-        #expect(good.status == 0 && good.output.contains("r0 answers"), "\(good.talk)")
+        #expect(good.status == 0 && good.output.contains("r0 answers"), "\(good.errorOutput)")
         for (options, word) in [
             (all[..<0], "--http-authority"), (all[..<2], "--http-certificate"), (all[..<6], "Bearer TOKEN"),
         ] {
             let refused = try await status(options)
-            #expect(refused.status == 69 && refused.talk.contains(word), "\(options): \(refused.talk)")
+            #expect(refused.status == 69 && refused.errorOutput.contains(word), "\(options): \(refused.errorOutput)")
         }
     }
 
@@ -139,7 +139,7 @@ struct AccessTests {
                 program: Tool.path("holdfast-node")
             )
             #expect(outcome.status == 64)
-            #expect(outcome.talk.contains("everyone who reaches it can read and change everything") == isExposed)
+            #expect(outcome.errorOutput.contains("everyone who reaches it can read and change everything") == isExposed)
         }
         #expect(APIEndpoint.exposure(true, true) == nil)
         for (isEncrypted, isGuarded) in [(true, false), (false, true), (false, false)] {

@@ -20,7 +20,7 @@ struct AlertTests {
         let node = "127.0.0.1:\(cluster.nodes[0].port)"
         let arguments = ["status", "--node", node, "--format", "json"]
         let outcome = try await Tool.runBeside(arguments, program: Tool.path("holdfast-node"))
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         return try JSONDecoder().decode(Status.self, from: Data(outcome.output.utf8)).problems
     }
 

@@ -11,7 +11,7 @@ enum Curl {
         let fixed = ["-q", "-sS", "--max-time", "60", "-w", "\n%{http_code}"]
         let outcome = try await Tool.runBeside(["curl"] + fixed + arguments, program: "/usr/bin/env")
         let lines = outcome.output.split(separator: "\n", omittingEmptySubsequences: false)
-        return (lines.last.flatMap { Int($0) } ?? 0, lines.dropLast().joined(separator: "\n") + outcome.talk)
+        return (lines.last.flatMap { Int($0) } ?? 0, lines.dropLast().joined(separator: "\n") + outcome.errorOutput)
     }
 }
 #endif

@@ -66,14 +66,17 @@ struct LeadRequestTests {
     {
         let example = Tool.source("Examples/Replicas/run").path
         let outcome = try await Tool.runBeside([Tool.path("holdfast-node")], program: example)
-        #expect(outcome.status == 0 && outcome.output.contains("each once"), "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.status == 0 && outcome.output.contains("each once"), "\(outcome.output)\(outcome.errorOutput)")
     }
 
     /// It is among these suites because it needs the processors for itself.
     @Test("a service in three regions has each write once after planned moves") func moves() async throws {
         let words = [Tool.worker, "--moves", "3", "--rate", "100"]
         let outcome = try await Tool.runBeside(words, program: Tool.source("Tests/TestWorker/Leases/rounds.py").path)
-        #expect(outcome.status == 0 && outcome.output.contains("3 planned moves"), "\(outcome.output)\(outcome.talk)")
+        #expect(
+            outcome.status == 0 && outcome.output.contains("3 planned moves"),
+            "\(outcome.output)\(outcome.errorOutput)"
+        )
     }
 
     @Test("nginx sends requests to each new primary") func nginx() async throws {
@@ -81,7 +84,7 @@ struct LeadRequestTests {
         let outcome = try await Tool.runBeside([Tool.path()] + ports, program: Tool.source("Examples/Nginx/run").path)
         #expect(
             outcome.lines == ["us", "eu", "us"].map { "requests reach \($0)" } && outcome.status == 0,
-            "\(outcome.talk)"
+            "\(outcome.errorOutput)"
         )
     }
 }

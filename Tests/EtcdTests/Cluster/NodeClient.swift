@@ -36,30 +36,30 @@ enum NodeClient {
     ) async -> Answer? {
         let head =
             "\(method) \(path) HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Length: \(body.utf8.count)\r\n\r\n"
-        let bytes = await Conversation.hold(port, seconds: seconds) { talk in
-            talk.say(head + body)
-            return talk.hear()
+        let bytes = await Conversation.hold(port, seconds: seconds) { conversation in
+            conversation.say(head + body)
+            return conversation.hear()
         }
         return bytes.flatMap { answer($0, isHead: method == "HEAD") }
     }
 
     /// Sends a text unchanged, and returns all bytes until the node closes the connection.
     static func exchange(_ port: UInt16, text: String) async -> String {
-        let bytes = await Conversation.hold(port) { talk in
-            talk.say(text)
-            return talk.hear()
+        let bytes = await Conversation.hold(port) { conversation in
+            conversation.say(text)
+            return conversation.hear()
         }
         return String(decoding: bytes ?? Data(), as: UTF8.self)
     }
 
     /// Sends a request repeatedly on one connection, and returns the milliseconds that each answer took.
     static func milliseconds(_ port: UInt16, _ path: String, times: Int) async -> [Double] {
-        await Conversation.hold(port) { talk in
+        await Conversation.hold(port) { conversation in
             var taken: [Double] = []
             for _ in 0..<times {
                 let begun = ContinuousClock.now
-                talk.say("GET \(path) HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
-                guard !talk.hear(until: { answer($0, isHead: false) != nil }).isEmpty else { break }
+                conversation.say("GET \(path) HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+                guard !conversation.hear(until: { answer($0, isHead: false) != nil }).isEmpty else { break }
                 taken.append((ContinuousClock.now - begun) / .milliseconds(1))
             }
             return taken

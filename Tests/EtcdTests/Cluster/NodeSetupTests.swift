@@ -38,7 +38,7 @@ struct NodeSetupTests {
         }
         cluster.nodes[1].signal(SIGSTOP)
         let records = try await Tool.runBeside(["records", path])
-        #expect(records.lines.count == 6 && records.talk.contains("may lack writes"), "\(records.talk)")
+        #expect(records.lines.count == 6 && records.errorOutput.contains("may lack writes"), "\(records.errorOutput)")
     }
 
     @Test("a region that is added later gets its writes, over TLS and with a token") func added() async throws {
@@ -100,7 +100,7 @@ struct NodeSetupTests {
                 "--etcd", "127.0.0.1:1", "--http-authority", authority, "--http-certificate", certificate, "--http-key",
                 key,
             ])
-            #expect(outcome.status == 64 && outcome.talk.contains(cause), "\(outcome.talk)")
+            #expect(outcome.status == 64 && outcome.errorOutput.contains(cause), "\(outcome.errorOutput)")
         }
     }
 

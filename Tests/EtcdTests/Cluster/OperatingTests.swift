@@ -294,11 +294,11 @@ struct OperatingTests {
                 program: Tool.path("holdfast-node")
             )
             #expect(outcome.status == 64)
-            #expect(outcome.talk.contains("'nowhere' is not HOST:PORT"), "\(directory): \(outcome.talk)")
+            #expect(outcome.errorOutput.contains("'nowhere' is not HOST:PORT"), "\(directory): \(outcome.errorOutput)")
         }
         let status = try Tool.run(["status", "--node", "127.0.0.1:1"], program: Tool.path("holdfast-node"))
         #expect(status.status == 69)
-        #expect(status.talk.contains("http://127.0.0.1:1 does not answer"))
+        #expect(status.errorOutput.contains("http://127.0.0.1:1 does not answer"))
     }
 }
 #endif

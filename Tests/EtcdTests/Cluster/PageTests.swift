@@ -48,7 +48,7 @@ struct PageTests {
             curl -q -s --cacert ca.pem --cert r.pem --key r.key https://127.0.0.1:\(ports)1/state
             """
         let outcome = try await Tool.runBeside(["-c", script], program: "/bin/bash")
-        let said = Comment(rawValue: outcome.output + outcome.talk)
+        let said = Comment(rawValue: outcome.output + outcome.errorOutput)
         #expect(outcome.output.contains(#""region":"eu","accepted":1"#), said)
         #expect(outcome.output.contains(#""member":"r3","appliedIndex""#), said)
         #expect(outcome.output.contains("no certificate: ") && outcome.output.contains(#""code":"unauthorized""#), said)

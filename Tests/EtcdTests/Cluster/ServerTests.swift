@@ -24,7 +24,7 @@ struct ServerTests {
         return state.regions.first { $0.region.region == "eu" }?.entries
     }
 
-    private func talk(
+    private func conversation(
         _ cluster: NodeCluster,
         _ body: @escaping @Sendable (Conversation) -> String
     ) async throws -> String {
@@ -55,7 +55,10 @@ struct ServerTests {
         let directory = try TemporaryDirectory()
         let words = [directory.appending("r"), "--name", "r 1", "--etcd", "127.0.0.1:\(try LoopbackPort.free())"]
         let outcome = try await Tool.runBeside(words, program: Tool.path("holdfast-node"))
-        #expect(outcome.status == 64 && outcome.talk.contains("--name") && !FileSystem.exists(directory.appending("r")))
+        #expect(
+            outcome.status == 64 && outcome.errorOutput.contains("--name")
+                && !FileSystem.exists(directory.appending("r"))
+        )
     }
 
     @Test("a key for etcd without its certificate is refused, so that nothing is sent unencrypted")
@@ -68,7 +71,7 @@ struct ServerTests {
             ["20", Tool.path("holdfast-node")] + words + key,
             program: "/usr/bin/timeout"
         )
-        #expect(outcome.status != 0 && outcome.talk.contains("give both or neither"), "\(outcome.talk)")
+        #expect(outcome.status != 0 && outcome.errorOutput.contains("give both or neither"), "\(outcome.errorOutput)")
     }
 
     @Test("a client may use HTTP/1.0, send several requests at once, close its side, or name the whole address")
@@ -76,25 +79,27 @@ struct ServerTests {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         try await cluster.ask(0, "POST", "/configure", Self.deployment)
         // Such a client reads until the connection ends.
-        let old = try await talk(cluster) { talk in
-            talk.say("GET /live HTTP/1.0\r\n\r\n")
-            return String(decoding: talk.hear(), as: UTF8.self)
+        let old = try await conversation(cluster) { conversation in
+            conversation.say("GET /live HTTP/1.0\r\n\r\n")
+            return String(decoding: conversation.hear(), as: UTF8.self)
         }
         #expect(old.hasPrefix("HTTP/1.0 200 ") && old.hasSuffix("}\n"), "\(old)")
-        let several = try await talk(cluster) { talk in
+        let several = try await conversation(cluster) { conversation in
             let body = Self.write(1)
-            talk.say(
+            conversation.say(
                 "POST /append?region=eu HTTP/1.1\r\n\(Self.fields)Content-Length: \(body.utf8.count)\r\n\r\n\(body)"
                     + "GET /batches?region=eu HTTP/1.1\r\n\(Self.fields)\r\nGET /nothing HTTP/1.1\r\n\(Self.fields)\r\n"
             )
-            talk.finish()
-            return String(decoding: talk.hear(), as: UTF8.self)
+            conversation.finish()
+            return String(decoding: conversation.hear(), as: UTF8.self)
         }
         #expect(Self.statuses(several) == ["200", "200", "400"], "\(several)")
         #expect(several.contains(#""position":1"#))
-        let whole = try await talk(cluster) { talk in
-            talk.say("GET http://127.0.0.1/state?consistency=local HTTP/1.1\r\n\(Self.fields)Connection: close\r\n\r\n")
-            return String(decoding: talk.hear(), as: UTF8.self)
+        let whole = try await conversation(cluster) { conversation in
+            conversation.say(
+                "GET http://127.0.0.1/state?consistency=local HTTP/1.1\r\n\(Self.fields)Connection: close\r\n\r\n"
+            )
+            return String(decoding: conversation.hear(), as: UTF8.self)
         }
         #expect(whole.contains(#""actingPrimary":"us""#), "\(whole)")
     }
@@ -104,16 +109,16 @@ struct ServerTests {
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         try await cluster.ask(0, "POST", "/configure", Self.deployment)
         let head = "POST /append?region=eu HTTP/1.1\r\n\(Self.fields)Expect: 100-continue\r\nContent-Length: "
-        let taken = try await talk(cluster) { talk in
-            talk.say(head + "\(Self.write(1).utf8.count)\r\n\r\n")
-            guard talk.hear("\r\n\r\n").hasPrefix("HTTP/1.1 100 ") else { return "not asked" }
-            talk.say(Self.write(1))
-            return talk.hear("}]\n")
+        let taken = try await conversation(cluster) { conversation in
+            conversation.say(head + "\(Self.write(1).utf8.count)\r\n\r\n")
+            guard conversation.hear("\r\n\r\n").hasPrefix("HTTP/1.1 100 ") else { return "not asked" }
+            conversation.say(Self.write(1))
+            return conversation.hear("}]\n")
         }
         #expect(taken.contains(#""accepted":1"#), "\(taken)")
-        let refused = try await talk(cluster) { talk in
-            talk.say(head + "100663297\r\n\r\n")
-            return String(decoding: talk.hear(), as: UTF8.self)
+        let refused = try await conversation(cluster) { conversation in
+            conversation.say(head + "100663297\r\n\r\n")
+            return String(decoding: conversation.hear(), as: UTF8.self)
         }
         #expect(Self.statuses(refused) == ["413"], "\(refused)")
     }
@@ -143,11 +148,11 @@ struct ServerTests {
             "Transfer-Encoding: chunked\r\n\r\n\(size)\r\n\(body)\r\n",
         ] {
             for isHalf in [true, false] {
-                let said = try await talk(cluster) { talk in
-                    talk.say("POST /append?region=eu HTTP/1.1\r\n\(Self.fields)\(field)")
+                let said = try await conversation(cluster) { conversation in
+                    conversation.say("POST /append?region=eu HTTP/1.1\r\n\(Self.fields)\(field)")
                     guard isHalf else { return "" }
-                    talk.finish()
-                    return String(decoding: talk.hear(), as: UTF8.self)
+                    conversation.finish()
+                    return String(decoding: conversation.hear(), as: UTF8.self)
                 }
                 #expect(!said.contains("accepted"), "\(said)")
             }
@@ -165,13 +170,13 @@ struct ServerTests {
         #expect(large?.status == 503 && large?.code == "overloaded")
         #expect(large.map { String(decoding: $0.body, as: UTF8.self) }?.contains("5000 bytes") == true)
         for part in ["GET /li", "POST /append?region=eu HTTP/1.1\r\n\(Self.fields)Content-Length: 99\r\n\r\n{"] {
-            let stalled = try await talk(cluster) { talk in
-                talk.say(part)
-                return String(decoding: talk.hear(), as: UTF8.self)
+            let stalled = try await conversation(cluster) { conversation in
+                conversation.say(part)
+                return String(decoding: conversation.hear(), as: UTF8.self)
             }
             #expect(Self.statuses(stalled) == ["408"] && stalled.contains("--http-stall"), "\(stalled)")
         }
-        let refused = try await talk(cluster) { first in
+        let refused = try await conversation(cluster) { first in
             // The node may still count connections that have just ended.
             var kept = [first]
             while kept.count < 4, let next = Conversation(port) {

@@ -22,7 +22,7 @@ import Testing
         @discardableResult func run(_ command: String, input: String? = nil, status: Int32 = 0) async throws -> String {
             let words = command.split(separator: " ").map { $0 == "R1" ? path : String($0) }
             let outcome = try await beside { try Tool.run(words + ["--format", "jsonl"], input: input) }
-            #expect(outcome.status == status, "\(command): \(outcome.talk)")
+            #expect(outcome.status == status, "\(command): \(outcome.errorOutput)")
             return outcome.output
         }
         try await run("append R1 --region eu --region ap", input: ToolStore.lines(1...9))

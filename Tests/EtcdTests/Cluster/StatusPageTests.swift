@@ -65,7 +65,7 @@ import Testing
             Tool.python, Tool.source("Tests/EtcdTests/Cluster/browser.py").path, url + "/", hasTokens ? reader : "",
         ]
         let outcome = try await Tool.runBeside(words, program: "/usr/bin/env")
-        try #require(outcome.status == 0, "\(outcome.talk)")
+        try #require(outcome.status == 0, "\(outcome.errorOutput)")
         let seen = try JSONDecoder().decode(Seen.self, from: Data(outcome.output.utf8))
         #expect(seen.errors == [] && !seen.before.contains("constructor"))
         #expect(seen.views.map(\.isDark) == [false, true])

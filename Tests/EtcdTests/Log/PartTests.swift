@@ -136,7 +136,7 @@ struct PartTests {
 
     @Test("slots admit a limited number of tasks at a time, in order, and skip cancelled ones")
     func slots() async throws {
-        let slots = Slots(2)
+        let slots = AsyncSemaphore(2)
         let inside = Watched((now: 0, most: 0))
         let held = Watched(false)
         let holders = (0..<2).map { _ in

@@ -57,7 +57,7 @@ import TextFormats
         let deployment = try await Deployment(["us", "eu"])
         try FileSystem.remove(deployment.path + "/control.sock")
         let outcome = try await Tool.runBeside(["region", "pause", deployment.path, "eu", "--wait", "1min"])
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         await deployment.controller.close()
     }
 

@@ -12,7 +12,7 @@ import Testing
     func incidents() throws {
         let words = ["promtool", "test", "rules"] + Self.tests.map { Tool.source($0).path }
         let outcome = try Tool.run(words, program: "/usr/bin/env")
-        #expect(outcome.status == 0, "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.output)\(outcome.errorOutput)")
     }
 
     @Test("each alert fires in a test, and names a chapter that exists") func pages() throws {

@@ -241,7 +241,7 @@ import Testing
         let (controller, path) = (deployment.controller, deployment.path)
         func hasLeases(_ path: String) throws -> [Bool] {
             #expect(try StoreCheck.run(path, level: .quick).isClean)
-            return try StoreReader.open(path).look { (view) throws(HoldfastError) in
+            return try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
                 [view.superblock.hasLeases, try view.machineRows()[MachineRows.leasesKey] != nil]
             }
         }

@@ -169,7 +169,7 @@ import Testing
             break
         }
         for position in 1...next {
-            let head = try await OwnQueues(controller).readHead(
+            let head = try await LocalQueues(controller).readHead(
                 Self.region,
                 from: position,
                 entriesMax: 3,

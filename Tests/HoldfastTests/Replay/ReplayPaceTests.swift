@@ -76,7 +76,7 @@ private func simulate(
 ) -> SimulatedRun {
     var random = SplitMix64(seed: seed)
     var receiver = receiver
-    var pace = ReplayPace(settings)
+    var pace = CongestionControl(settings)
     var outcome = SimulatedRun(delivered: Array(repeating: 0, count: seconds))
     var now = 0.0
     let end = Double(seconds) * 1000
@@ -211,7 +211,7 @@ private func simulate(
     }
 
     @Test("after an outage the first batch is small, and a region that fails then gets half of it") func probe() {
-        var pace = ReplayPace(ReplaySettings(batchEntriesMax: 256))
+        var pace = CongestionControl(ReplaySettings(batchEntriesMax: 256))
         for _ in 0..<10 { pace.succeeded(entries: pace.allowance(at: 0).entries, after: 1, at: 0) }
         for _ in 0..<10 { pace.missed() }
         #expect(pace.allowance(at: 0).entries == 16)
@@ -258,7 +258,7 @@ private func simulate(
 
     @Test("after a failure, the old pace returns with the next answer, unless that is late or the region is overloaded")
     func returns() {
-        var pace = ReplayPace(.standard)
+        var pace = CongestionControl(.standard)
         for _ in 0..<10 { pace.succeeded(entries: pace.allowance(at: 0).entries, after: 10, at: 0) }
         for _ in 0..<3 { pace.failed(at: 0) }
         #expect(pace.batch == 32 && pace.rate != nil)
@@ -298,7 +298,7 @@ private func simulate(
     }
 
     @Test("a replay keeps to a limit on bytes per second") func byteRate() {
-        var pace = ReplayPace(ReplaySettings(batchBytesMax: 1000, bytesPerSecondMax: 2000))
+        var pace = CongestionControl(ReplaySettings(batchBytesMax: 1000, bytesPerSecondMax: 2000))
         var now: Int64 = 0
         var sent = 0
         while now < 10_000 {
@@ -315,7 +315,7 @@ private func simulate(
     }
 
     @Test("the longest wait doubles with each failure, within its limits") func backoff() {
-        var pace = ReplayPace(ReplaySettings(backoffBaseMilliseconds: 100, backoffMaxMilliseconds: 3000))
+        var pace = CongestionControl(ReplaySettings(backoffBaseMilliseconds: 100, backoffMaxMilliseconds: 3000))
         var waits: [Int64] = []
         for _ in 0..<8 {
             pace.failed(at: 0)

@@ -35,7 +35,7 @@ final class PostgresServer {
             """
         let outcome = try Tool.run(["-c", script, "sh", directory.path, commands], program: "/bin/sh")
         guard outcome.status == 0 else {
-            throw CocoaError(.executableLoad, userInfo: [NSLocalizedDescriptionKey: outcome.talk])
+            throw CocoaError(.executableLoad, userInfo: [NSLocalizedDescriptionKey: outcome.errorOutput])
         }
     }
 }

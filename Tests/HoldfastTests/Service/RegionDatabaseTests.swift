@@ -37,12 +37,15 @@ struct RegionDatabaseTests {
                 let first = try await run(step, killedAt: step, ["a"])
                 guard first.isSignalled else {
                     // Six statements save a write, three relay it, and six apply it.
-                    #expect(first.status == 0 && step > 15, "step \(step): \(first.talk)")
+                    #expect(first.status == 0 && step > 15, "step \(step): \(first.errorOutput)")
                     return
                 }
                 // The client has got no answer, so it repeats its request.
                 let second = try await run(step, killedAt: 0, ["a", "b"])
-                try #require(first.status == SIGKILL && second.status == 0, "step \(step): \(first.talk)\(second.talk)")
+                try #require(
+                    first.status == SIGKILL && second.status == 0,
+                    "step \(step): \(first.errorOutput)\(second.errorOutput)"
+                )
                 #expect(try databases.map { try $0.effects() } == [["a", "b"], ["a", "b"]], "step \(step)")
             }
         }

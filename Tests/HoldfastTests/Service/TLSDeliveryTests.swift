@@ -62,7 +62,7 @@ struct TLSDeliveryTests {
                     + options,
                 environment: environment.merging(["HOLDFAST_HEADERS": "Authorization: Bearer secret"]) { $1 }
             )
-            try #require(outcome.status == 0, "\(number): \(outcome.talk)")
+            try #require(outcome.status == 0, "\(number): \(outcome.errorOutput)")
         }
         try replay(100, ["--certificate", files.certificate, "--key", files.key], ["SSL_CERT_FILE": files.authority])
         let variants = try [files.authority, files.certificate, files.key].map {

@@ -14,13 +14,13 @@ import Testing
 
     @Test("a process opens 1,000 stores, and can still allocate 4 GiB", .defaultSettings) func thousand() throws {
         let outcome = try open(1000, heapMiB: 4096, limits: "ulimit -n $(ulimit -Hn)")
-        #expect(outcome.status == 0 && outcome.lines == ["1000"], "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.status == 0 && outcome.lines == ["1000"], "\(outcome.output)\(outcome.errorOutput)")
     }
 
     @Test("under ulimit -v, a store is refused before it takes the heap's quarter", .defaultSettings)
     func limited() throws {
         let outcome = try open(1000, heapMiB: 768, limits: "ulimit -n $(ulimit -Hn) && ulimit -v \(4 << 20)")
-        try #require(outcome.status == 0 && outcome.lines.count == 2, "\(outcome.output)\(outcome.talk)")
+        try #require(outcome.status == 0 && outcome.lines.count == 2, "\(outcome.output)\(outcome.errorOutput)")
         #expect(Int(outcome.lines[0]) ?? 0 >= 2)
         #expect(outcome.lines[1].hasPrefix("full map ") && outcome.lines[1].contains("'ulimit -v'"))
     }
@@ -28,7 +28,7 @@ import Testing
     @Test("a process that runs out of file descriptors is told which limit to raise", .defaultSettings)
     func descriptors() throws {
         let outcome = try open(1000, heapMiB: 0, limits: "ulimit -n 100")
-        #expect(outcome.lines.last?.contains("'ulimit -n'") == true, "\(outcome.output)\(outcome.talk)")
+        #expect(outcome.lines.last?.contains("'ulimit -n'") == true, "\(outcome.output)\(outcome.errorOutput)")
     }
 
     @Test(

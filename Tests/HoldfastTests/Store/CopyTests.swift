@@ -61,7 +61,7 @@ import Testing
             let before = acknowledged.withLock { $0 }
             let copy = deployment.directory.appending("copy-\(number)")
             let outcome = try await Tool.runBeside(["-c", script, deployment.path, copy], program: "/bin/sh")
-            #expect(outcome.status == 0, "\(outcome.talk)")
+            #expect(outcome.status == 0, "\(outcome.errorOutput)")
             let controller = try await RegionFailoverController.open(at: copy, options: .small)
             let sequences = try await controller.drain(region, max: 200).entries.map(\.write.sequence)
             await controller.close()
@@ -133,7 +133,7 @@ import Testing
         }
         // The store takes this copy for one of Holdfast's readers, and so does not protect it.
         let older = Data(try File.openAnnounced(path + "/data.mdb").read(atMost: 16 << 20, at: 0))
-        let (note, last) = try StoreReader.open(path).look { ($0.superblock.journal, $0.lastTransaction) }
+        let (note, last) = try StoreReader.open(path).withSnapshot { ($0.superblock.journal, $0.lastTransaction) }
         try await controller.append([Noise.write(3, 300_000)], to: region)
         try await controller.append([Noise.write(4, 20)], to: region)
 

@@ -88,7 +88,10 @@ import Testing
         #expect(await code { try StoreCompact.copy(from: other, to: copy) } == .invalidConfiguration)
         #expect(try FileManager.default.destinationOfSymbolicLink(atPath: other + "/data.mdb") == "../store/data.mdb")
         #expect(try Data(contentsOf: URL(fileURLWithPath: store + "/data.mdb")) == before)
-        #expect(try StoreReader.open(other).look { (view) throws(HoldfastError) in try view.regionRows().count } == 2)
+        #expect(
+            try StoreReader.open(other).withSnapshot { (view) throws(HoldfastError) in try view.regionRows().count }
+                == 2
+        )
         await (try await open(store)).close()
     }
 

@@ -78,7 +78,7 @@ import Testing
         let deployment = try await deployment()
         try await append(1...20, to: deployment)
         let crashed = try crashedCopy(deployment)
-        let last = try StoreReader.open(crashed).look { (view) throws(HoldfastError) in try view.space() }
+        let last = try StoreReader.open(crashed).withSnapshot { (view) throws(HoldfastError) in try view.space() }
         let (backup, copy, restored) = (crashed + "-backup", crashed + "-copy", crashed + "-restored")
         _ = try StoreBackup.make(of: crashed, at: backup, time: Timestamp(milliseconds: 1))
         _ = try StoreCompact.copy(from: crashed, to: copy)
@@ -87,7 +87,7 @@ import Testing
         for path in [backup, copy, restored, crashed] {
             #expect(try sequences(path) == Array(1...20), "\(path)")
             #expect(try StoreCheck.run(path, level: .deep).findings.filter { $0.severity == .error } == [])
-            let space = try StoreReader.open(path).look { (view) throws(HoldfastError) in try view.space() }
+            let space = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try view.space() }
             #expect(space.lastTransaction >= last.lastTransaction)
         }
         await deployment.controller.close()

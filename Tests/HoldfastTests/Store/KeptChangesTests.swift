@@ -33,13 +33,13 @@ import Testing
         await deployment.controller.close()
         let copy = deployment.directory.appending("copy")
         _ = try StoreCompact.copy(from: deployment.path, to: copy)
-        let history = try StoreReader.open(copy).look { (view) throws(HoldfastError) in try view.longHistory() }
+        let history = try StoreReader.open(copy).withSnapshot { (view) throws(HoldfastError) in try view.longHistory() }
         #expect(Array(history.map(\.event).prefix(switchover.count)) == switchover)
         #expect(history.count == switchover.count + 16)
     }
 
     @Test("the history forgets the oldest changes of a kind, and none of another kind") func bounds() throws {
-        var kept = KeptChanges()
+        var kept = RetainedChanges()
         let first = FailoverEvent(kind: .demoted(epoch: 2), at: Timestamp(milliseconds: 1), region: "us")
         var isKept = [kept.add(first, number: 1)]
         for number in 2...1000 as ClosedRange<UInt64> {
@@ -52,6 +52,6 @@ import Testing
         let isReplayKept = kept.add(replayed, number: 1001)
         #expect(!isReplayKept)
         #expect(kept.changes.map(\.number) == [1] + Array(745...1000))
-        #expect(try KeptChanges(decoding: kept.encoded().span) == kept)
+        #expect(try RetainedChanges(decoding: kept.encoded().span) == kept)
     }
 }

@@ -62,7 +62,7 @@ import Testing
         let (deployment, writes) = try await filled(&random, level: Int(seed % 2), writes: 4000)
         await deployment.controller.close()
         var blocks: [(positions: ClosedRange<UInt64>, bytes: [UInt8])] = []
-        try StoreReader.open(deployment.path).look { (view) throws(HoldfastError) in
+        try StoreReader.open(deployment.path).withSnapshot { (view) throws(HoldfastError) in
             guard let row = try view.regionRow("eu-west-1") else { return }
             try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
                 let header = try format("A block") { () throws(FormatError) in try block.header() }

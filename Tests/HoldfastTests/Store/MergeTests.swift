@@ -13,7 +13,7 @@ import Testing
     /// The number of entries in each block of the region's queue, according to the data file and the journal.
     private func blocks(_ path: String) throws -> [Int] {
         var blocks: [Int] = []
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             guard let row = try view.regionRow("eu-west-1") else { return }
             try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
                 blocks.append(try format("A block") { () throws(FormatError) in try block.header() }.entries)

@@ -98,7 +98,7 @@ import Testing
         }
         let line = #"{"origin":"us","incarnation":1,"sequence":1,"key":"k","value":"v"}"#
         let other = try Tool.run(["append", path, "--region", "eu"], input: line)
-        #expect(other.status == 75, "\(other.talk)")
+        #expect(other.status == 75, "\(other.errorOutput)")
         try await controller.append([write(1)], to: "eu")
         await controller.close()
     }
@@ -312,7 +312,7 @@ import Testing
         let lock = URL(fileURLWithPath: path + "/LOCK")
         try Data(contentsOf: lock).dropLast(7).write(to: lock)
         let outcome = try Tool.run(["upgrade", path, "--yes"])
-        #expect(outcome.status == 0, "\(outcome.talk)")
+        #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(try Data(contentsOf: lock).suffix(7) != Data("closed\n".utf8))
     }
 

@@ -124,7 +124,9 @@ import Testing
         await deployment.controller.close()
         let data = URL(fileURLWithPath: deployment.path + "/data.mdb")
         let image = try Data(contentsOf: data)
-        let rows = try StoreReader.open(deployment.path).look { (view) throws(HoldfastError) in try view.regionRows() }
+        let rows = try StoreReader.open(deployment.path).withSnapshot { (view) throws(HoldfastError) in
+            try view.regionRows()
+        }
         let queue = try #require(rows.first { $0.0 == Self.damaged }).1.number
         let lies = try Self.lies(image, in: "queue/\(queue)", &random)
         try #require(lies.count > 8)

@@ -38,7 +38,7 @@ import Testing
     private func recover(
         _ deployment: Deployment,
         _ name: String,
-        _ knowledge: StoreRecover.Knowledge
+        _ knowledge: StoreRecover.Overrides
     ) throws(HoldfastError) -> StoreRecover.Report {
         let now = Timestamp(milliseconds: 5_000_000)
         return try StoreRecover.run(deployment.path, to: deployment.path + name, knowing: knowledge, now: now)
@@ -49,7 +49,7 @@ import Testing
     )
     func queues() async throws {
         let deployment = try await damaged { (try? RegionRow.read($0.key, $0.value.span)) != nil }
-        let report = try recover(deployment, "-nameless", StoreRecover.Knowledge())
+        let report = try recover(deployment, "-nameless", StoreRecover.Overrides())
         let found = report.regions.filter { $0.recovered > 0 }
         #expect(found.map(\.recovered).sorted() == [3, 5] && found.allSatisfy(\.isNameUnknown), "\(report)")
         var owners: [UInt32: RegionID?] = [:]
@@ -57,15 +57,15 @@ import Testing
             let number = try #require(UInt32(region.region.rawValue.dropFirst("queue-".count)), "\(region)")
             owners[number] = region.recovered == 3 ? eu : ap
         }
-        let named = try recover(deployment, "-named", StoreRecover.Knowledge(queues: owners))
+        let named = try recover(deployment, "-named", StoreRecover.Overrides(queues: owners))
         #expect(named.regions.filter { $0.recovered > 0 }.allSatisfy { $0.recovered == ($0.region == eu ? 3 : 5) })
         #expect(
             named.regions.allSatisfy { !$0.isNameUnknown && [eu, ap, "us-east-1"].contains($0.region) },
             "\(named)"
         )
-        let nobody = try recover(deployment, "-nobody", StoreRecover.Knowledge(queues: owners.mapValues { _ in nil }))
+        let nobody = try recover(deployment, "-nobody", StoreRecover.Overrides(queues: owners.mapValues { _ in nil }))
         #expect(nobody.regions.allSatisfy { $0.recovered == 0 }, "\(nobody)")
-        let wrong = StoreRecover.Knowledge(queues: owners.mapValues { _ in "mars" })
+        let wrong = StoreRecover.Overrides(queues: owners.mapValues { _ in "mars" })
         #expect(throws: HoldfastError.self) { try recover(deployment, "-wrong", wrong) }
         #expect(!FileManager.default.fileExists(atPath: deployment.path + "-wrong"))
     }
@@ -77,11 +77,11 @@ import Testing
                 || (try? EventRow.read(pair.key, pair.value.span)) != nil
         }
         let error = #expect(throws: HoldfastError.self) {
-            try recover(deployment, "-unasked", StoreRecover.Knowledge(local: "us-east-1"))
+            try recover(deployment, "-unasked", StoreRecover.Overrides(local: "us-east-1"))
         }
         #expect(error?.code == .damaged && error?.message.contains("--epoch") == true, "\(error?.message ?? "")")
         #expect(!FileManager.default.fileExists(atPath: deployment.path + "-unasked"))
-        let report = try recover(deployment, "-asked", StoreRecover.Knowledge(local: "us-east-1", epoch: 7))
+        let report = try recover(deployment, "-asked", StoreRecover.Overrides(local: "us-east-1", epoch: 7))
         #expect(report.epoch == 8 && report.isControllerNew && !report.isComplete, "\(report)")
         let controller = try await RegionFailoverController.open(
             at: deployment.path + "-asked",

@@ -48,7 +48,7 @@ private struct Expected {
         let report = try StoreRecover.run(
             deployment.path,
             to: path,
-            knowing: StoreRecover.Knowledge(local: "us-east-1", epoch: 1),
+            knowing: StoreRecover.Overrides(local: "us-east-1", epoch: 1),
             now: Timestamp(milliseconds: 5_000_000)
         )
         return (path, report)
@@ -78,9 +78,10 @@ private struct Expected {
         let (deployment, expected) = try await store(&random)
         let (path, report) = try recover(deployment)
         #expect(report.isComplete && report.isTreeWhole, "seed \(seed): \(report)")
-        let before = try StoreReader.open(deployment.path).look { (view) throws(HoldfastError) in try StoreDigest(view)
+        let before = try StoreReader.open(deployment.path).withSnapshot { (view) throws(HoldfastError) in
+            try StoreDigest(view)
         }
-        let after = try StoreReader.open(path).look { (view) throws(HoldfastError) in try StoreDigest(view) }
+        let after = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
         #expect(before.whole == after.whole, "seed \(seed)")
         let found = try await sequences(path)
         for region in regions { #expect(found[region] == expected.queued[region] ?? [], "seed \(seed), \(region)") }
@@ -102,7 +103,7 @@ private struct Expected {
         let (path, report) = try recover(deployment)
         #expect(report.isComplete, "\(report)")
         let digests = try [deployment.path, path].map { path in
-            try StoreReader.open(path).look { (view) throws(HoldfastError) in try StoreDigest(view).whole }
+            try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view).whole }
         }
         #expect(digests[0] == digests[1])
     }
@@ -116,7 +117,7 @@ private struct Expected {
         let (path, report) = try recover(deployment)
         #expect(report.isComplete)
         let digests = try [deployment.path, path].map { path in
-            try StoreReader.open(path).look { (view) throws(HoldfastError) in
+            try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
                 #expect(try view.machineRows()[events] == nil, "\(path)")
                 return try StoreDigest(view).whole
             }
@@ -136,7 +137,7 @@ private struct Expected {
         await deployment.controller.close()
         let (path, report) = try recover(deployment)
         #expect(report.isComplete, "\(report)")
-        let row = try StoreReader.open(path).look { (view) throws(HoldfastError) in try view.regionRow(region) }
+        let row = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try view.regionRow(region) }
         #expect(row?.attempts == 7)
     }
 

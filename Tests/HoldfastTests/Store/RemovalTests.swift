@@ -58,7 +58,7 @@ private struct QueueModel {
     {
         let queue = try await controller.store.statistics(of: "eu").queue
         let command = FailoverCommand.remove(action, positions, of: "eu", queue: queue)
-        return try await OwnQueues(controller).perform(command, adding: []).settled.count
+        return try await LocalQueues(controller).perform(command, adding: []).settled.count
     }
 
     @Test(
@@ -164,7 +164,7 @@ private struct QueueModel {
     }
 
     private func verifyFates(_ model: QueueModel, _ comment: Comment) throws {
-        let (byPosition, bySequence) = try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        let (byPosition, bySequence) = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             guard let row = try view.regionRow("eu") else { throw .unknownRegion("eu") }
             var found: ([UInt64: WriteFate], [UInt64: WriteFate]) = ([:], [:])
             for position in model.byPosition.keys {

@@ -88,7 +88,7 @@ import Testing
     /// Every entry of a store, by region and position.
     private func queued(_ path: String) throws -> [RegionID: [UInt64: OutstandingWrite]] {
         let reader = try StoreReader.open(path)
-        let regions = try reader.look { (view) throws(HoldfastError) in try view.regionRows().map(\.0) }
+        let regions = try reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows().map(\.0) }
         return try Dictionary(
             uniqueKeysWithValues: regions.map { region in
                 let entries = try reader.entries(of: region).map { ($0.position, $0.write) }
@@ -102,7 +102,7 @@ import Testing
         let directory = try CommitPair.write(image)
         let path = directory.appending("store")
         let file = try PageFile(File(path + "/data.mdb", O_RDONLY))
-        let rows = try StoreReader.open(path).look { (view) throws(HoldfastError) in try view.regionRows() }
+        let rows = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
         var found: [RegionID: Set<UInt64>] = [:]
         for (table, number) in try PageWalk(file, file.newestMeta(), .trees).leaves {
             guard let (region, row) = rows.first(where: { "queue/\($0.1.number)" == table }) else { continue }
@@ -143,7 +143,7 @@ import Testing
                 report = try StoreRecover.run(
                     directory.appending("store"),
                     to: path,
-                    knowing: StoreRecover.Knowledge(local: "us-east-1", epoch: 1),
+                    knowing: StoreRecover.Overrides(local: "us-east-1", epoch: 1),
                     now: Timestamp(milliseconds: 5_000_000)
                 )
             } catch {

@@ -25,8 +25,8 @@ import Testing
         try await RegionFailoverController.open(at: path, options: Deployment.options)
     }
 
-    private func note(_ path: String) throws -> JournalNote? {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in view.superblock.journal }
+    private func note(_ path: String) throws -> JournalMetadata? {
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in view.superblock.journal }
     }
 
     private func journalFiles(_ path: String) throws -> [String] {
@@ -61,7 +61,7 @@ import Testing
         let (deployment, copy) = try await crashed()
         #expect(try note(copy)?.id != nil)
         #expect(try journalFiles(copy) == ["journal.0", "journal.1", "journal.2", "journal.3"])
-        let format = try StoreReader.open(copy).look { (view) throws(HoldfastError) in
+        let format = try StoreReader.open(copy).withSnapshot { (view) throws(HoldfastError) in
             try view.row(Key.text("format"), in: .superblock)
         }
         // Version 1, then the features that a program must know.
@@ -109,15 +109,15 @@ import Testing
     func changesAboveCommit() {
         var catalog = StoreCatalog(checkpoint: 7, store: StoreID(high: 0, low: 0))
         func add(_ key: UInt8) {
-            catalog.add([RowChange(.put, .regions, key: [key], value: [1])], to: (Tail(), nil))
+            catalog.add([RowChange(.put, .regions, key: [key], value: [1])], to: (Memtable(), nil))
         }
         func keys(above commit: UInt64) -> [UInt8]? {
-            catalog.tail(above: commit).map { $0[.regions]?.rows.map { $0.key[0] } ?? [] }
+            catalog.memtable(above: commit).map { $0[.regions]?.rows.map { $0.key[0] } ?? [] }
         }
         add(1)
         #expect(keys(above: 7) == [1])
         #expect(keys(above: 8) == nil, "a checkpoint was just written, and its new table is not known yet")
-        catalog.beginLater(catalog.present.tail)
+        catalog.beginLater(catalog.present.memtable)
         add(2)
         #expect(keys(above: 7) == [1, 2])
         #expect(keys(above: 8) == [2], "the running checkpoint was just written")
@@ -160,7 +160,7 @@ import Testing
         defer { withExtendedLifetime(deployment) {} }
         try damage(copy, sequence)
         #expect(await code { try await open(copy) } == .damaged)
-        #expect(throws: HoldfastError.self) { try StoreReader.open(copy).look { _ in } }
+        #expect(throws: HoldfastError.self) { try StoreReader.open(copy).withSnapshot { _ in } }
         let recovered = copy + "-recovered"
         let report = try StoreRecover.run(copy, to: recovered, now: Timestamp(milliseconds: 5_000_000))
         #expect(!report.isComplete)
@@ -186,7 +186,7 @@ import Testing
     @Test("a crashed store opens if its journal has a newer value for a damaged row") func newerRow() async throws {
         let (deployment, copy) = try await crashed()
         defer { withExtendedLifetime(deployment) {} }
-        let rows = try StoreReader.open(copy).look { (view) throws(HoldfastError) in try view.regionRows() }
+        let rows = try StoreReader.open(copy).withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
         let row = try #require(rows.first { $0.0 == region }?.1)
         // The data file has an older version of the row, with the same key and the same first bytes.
         let start = Data(Key.region(region) + row.encoded().prefix(6))

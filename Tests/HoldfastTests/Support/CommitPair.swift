@@ -54,7 +54,7 @@ struct CommitPair {
     }
 
     static func digest(_ path: String) throws -> Hash128 {
-        try StoreReader.open(path).look { (view) throws(HoldfastError) in try StoreDigest(view) }.whole
+        try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }.whole
     }
 
     /// Recovers an image, and returns the new store's digest; nil if the recovery was not complete.
@@ -66,7 +66,7 @@ struct CommitPair {
             report = try StoreRecover.run(
                 directory.appending("store"),
                 to: new,
-                knowing: StoreRecover.Knowledge(local: "us-east-1", epoch: 1),
+                knowing: StoreRecover.Overrides(local: "us-east-1", epoch: 1),
                 now: Timestamp(milliseconds: 5_000_000)
             )
         } catch {

@@ -11,7 +11,7 @@ import Testing
 
     @discardableResult
     private func execute(_ command: WALCommand, _ d: WALDeployment) async throws -> FailoverOutcome {
-        try await OwnQueues(try d.controller).perform(.wal(command), adding: [])
+        try await LocalQueues(try d.controller).perform(.wal(command), adding: [])
     }
 
     private func replaceStore(_ d: WALDeployment) async throws {

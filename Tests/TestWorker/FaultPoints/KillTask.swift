@@ -48,7 +48,7 @@ enum KillTask {
     /// Parks two entries in the middle of the queue of `eu`.
     private static func park(in store: String) async throws {
         let controller = try await RegionFailoverController.open(at: store, options: .testing())
-        let queues = OwnQueues(controller)
+        let queues = LocalQueues(controller)
         let queue = try await queues.store.statistics(of: "eu")
         let positions = [queue.nextPosition - 400, queue.nextPosition - 100]
         _ = try await queues.perform(.remove(.park, positions, of: "eu", queue: queue.queue), adding: [])

@@ -88,7 +88,7 @@ enum ServedStore {
             attempts: 1,
             reason: "refused"
         )
-        _ = try await OwnQueues(controller).execute(.park(region, entries), adding: [])
+        _ = try await LocalQueues(controller).execute(.park(region, entries), adding: [])
     }
 
     /// Repeats a change until the process is killed at a named step.

@@ -114,7 +114,7 @@ private final class Writer: Sendable {
         let connected =
             try known
             ?? ControlClient(in: store, within: 1000) { () throws(HoldfastError) in
-                try StoreReader.open(store).look { (view) throws(HoldfastError) in view.superblock.store }
+                try StoreReader.open(store).withSnapshot { (view) throws(HoldfastError) in view.superblock.store }
             }
         guard let connected else { throw RegionUnavailable("the controller does not run") }
         let answer = try connected.ask(request, within: 1000)

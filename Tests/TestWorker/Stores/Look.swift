@@ -8,11 +8,11 @@ import TestSupport
 /// Prints a line for each store: its digest and the result of its check, or the code of the error.
 ///
 /// This is a process of its own, because LMDB may end it on an image for which nothing is promised.
-func lookAtStores(_ paths: [String]) {
+func inspectStores(_ paths: [String]) {
     for path in paths {
         do throws(HoldfastError) {
             let reader = try StoreReader.open(path)
-            let digest = try reader.look { (view) throws(HoldfastError) in try StoreDigest(view) }
+            let digest = try reader.withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
             let report = try StoreCheck.run(reader, .full)
             let sum = String(digest.whole.high, radix: 16) + "-" + String(digest.whole.low, radix: 16)
             say("digest \(sum) \(report.isClean ? "clean" : "errors: \(report.findings)")")

@@ -59,7 +59,7 @@ private actor Walker {
     init(_ path: String) throws { reader = try StoreReader.open(path, by: .pages) }
 
     func readHead(_ entriesMax: Int) throws -> ReplayStore.Head {
-        try reader.look { (view) throws(HoldfastError) in
+        try reader.withSnapshot { (view) throws(HoldfastError) in
             try view.head(of: "eu", entriesMax: entriesMax, bytesMax: .max, reader.codec)
         }
     }

@@ -58,10 +58,10 @@ enum Structure {
             }
         }
         tell("rows") { () throws(HoldfastError) in
-            Digest(try reader.look { (view) throws(HoldfastError) in try view.regionRows().map { "\($0)" } })
+            Digest(try reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows().map { "\($0)" } })
         }
         tell("history") { () throws(HoldfastError) in
-            Digest(try reader.look { (view) throws(HoldfastError) in try view.history().map { "\($0)" } })
+            Digest(try reader.withSnapshot { (view) throws(HoldfastError) in try view.history().map { "\($0)" } })
         }
         tell("dump") { () throws(HoldfastError) in
             var found = Digest()
@@ -88,13 +88,13 @@ enum Structure {
         _ tell: (String, () throws(HoldfastError) -> Digest) -> Void
     ) {
         tell("row of \(region)") { () throws(HoldfastError) in
-            let row = try reader.look { (view) throws(HoldfastError) in try view.regionRow(region) }
+            let row = try reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRow(region) }
             return Digest([String(describing: row)])
         }
         tell("settings of \(region)") { () throws(HoldfastError) in
-            Digest(["\(try reader.look { (view) throws(HoldfastError) in try view.replaySettings(region) })"])
+            Digest(["\(try reader.withSnapshot { (view) throws(HoldfastError) in try view.replaySettings(region) })"])
         }
-        let number = try? reader.look { (view) throws(HoldfastError) in try view.regionRow(region)?.number }
+        let number = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRow(region)?.number }
         guard let number else { return }
         tell("dead of \(region)") { () throws(HoldfastError) in try dead(of: region, from: 0, reader) }
         tell("seen of \(region)") { () throws(HoldfastError) in try rows(of: .seen(number), reader) }
@@ -112,12 +112,12 @@ enum Structure {
             tell("seen of \(region) at \(position)") { () throws(HoldfastError) in
                 let key = Key.seenRange("us", incarnation: 1, first: position | 1)
                 return Digest([
-                    "\(try reader.look { (view) throws(HoldfastError) in try view.row(key, in: .seen(number)) ?? [] })"
+                    "\(try reader.withSnapshot { (view) throws(HoldfastError) in try view.row(key, in: .seen(number)) ?? [] })"
                 ])
             }
         }
         tell("gaps of \(region)") { () throws(HoldfastError) in
-            let ranges = try reader.look { (view) throws(HoldfastError) in
+            let ranges = try reader.withSnapshot { (view) throws(HoldfastError) in
                 try view.gaps(of: region, queue: number).missing(in: 1...1000)
             }
             return Digest(["\(ranges)"])
@@ -125,7 +125,7 @@ enum Structure {
     }
 
     private static func rows(of table: Table, _ reader: StoreReader) throws(HoldfastError) -> Digest {
-        try reader.look { (view) throws(HoldfastError) in
+        try reader.withSnapshot { (view) throws(HoldfastError) in
             var found = Digest()
             try view.scan(table) { (key, value) throws(HoldfastError) in
                 do throws(FormatError) {
@@ -145,7 +145,7 @@ enum Structure {
         from position: UInt64,
         _ reader: StoreReader
     ) throws(HoldfastError) -> Digest {
-        try reader.look { (view) throws(HoldfastError) in
+        try reader.withSnapshot { (view) throws(HoldfastError) in
             var found = Digest()
             try view.deadLetters(of: region, from: position) { (letter) throws(HoldfastError) in
                 found.add(Array("\(letter.position) \(letter.attempts) \(letter.reason)".utf8), letter.write.value)
@@ -162,7 +162,7 @@ enum Structure {
         _ reader: StoreReader
     ) throws(HoldfastError) -> Digest {
         let codec = reader.codec
-        return try reader.look { (view) throws(HoldfastError) in
+        return try reader.withSnapshot { (view) throws(HoldfastError) in
             var found = Digest()
             try view.forEachBlock(of: queue, from: position) { (block) throws(HoldfastError) in
                 do throws(FormatError) {

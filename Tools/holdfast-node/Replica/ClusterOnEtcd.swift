@@ -18,11 +18,11 @@ struct ClusterOnEtcd: Cluster {
 
     func checkWrites() async throws(HoldfastError) { try await log.checkWrites() }
 
-    func look() async throws(HoldfastError) -> ClusterLook {
+    func look() async throws(HoldfastError) -> ClusterProgress {
         let (leader, last, reports) = (try await log.leader(), try await log.barrier(), try await log.members())
         var addresses: [String: String] = [:]
         for report in reports { addresses[report.member] = try await log.node(report.member)?.address }
-        return ClusterLook(lastIndex: last, leader: leader, reports, addresses: addresses)
+        return ClusterProgress(lastIndex: last, leader: leader, reports, addresses: addresses)
     }
 
     func get(_ url: String, within milliseconds: Int64) async -> JSON? {

@@ -70,13 +70,13 @@ extension NodeProcess {
 
     /// The identity of the log; waits until etcd answers.
     private func identity(of log: EtcdLog) async throws -> [UInt8] {
-        let outage = Seldom()
+        let outage = LogThrottle()
         while true {
             do throws(HoldfastError) {
                 return try await log.identity().cluster
             } catch {
                 guard error.code == .logUnavailable || error.code == .outcomeUnknown else { throw error }
-                if outage.turn() != nil {
+                if outage.admit() != nil {
                     logger.warning("etcd does not answer; trying again", metadata: ["holdfast.error": "\(error)"])
                 }
                 try await Task.sleep(for: .milliseconds(500))

@@ -72,7 +72,7 @@ final class ConnectionRules: ChannelDuplexHandler {
         arrivedAt = .now()
         // Bytes that were no complete head have arrived.
         if arrival == .nothing, unanswered.isEmpty { arrival = .part }
-        if arrival != .nothing, look == nil { lookForStall(context) }
+        if arrival != .nothing, look == nil { checkForStall(context) }
         context.fireChannelReadComplete()
     }
 
@@ -82,7 +82,7 @@ final class ConnectionRules: ChannelDuplexHandler {
         context.fireUserInboundEventTriggered(event)
     }
 
-    private func lookForStall(_ context: ChannelHandlerContext) {
+    private func checkForStall(_ context: ChannelHandlerContext) {
         let limit = TimeAmount.seconds(Int64(limits.stallSeconds))
         look = context.eventLoop.assumeIsolated().scheduleTask(deadline: arrivedAt + limit) { [self] in
             look = nil
@@ -93,7 +93,7 @@ final class ConnectionRules: ChannelDuplexHandler {
             } else if arrivedAt + limit <= .now() {
                 return refuse(limits.stalled, context)
             }
-            lookForStall(context)
+            checkForStall(context)
         }
     }
 

@@ -83,7 +83,7 @@ private struct AcceptGate: AvailableConnectionsDelegate {
 
     let connectionsMax: Int
     let logger: Logger
-    private let messages = Seldom()
+    private let messages = LogThrottle()
     private var count = 0
 
     init(connectionsMax: Int, logger: Logger) { (self.connectionsMax, self.logger) = (connectionsMax, logger) }
@@ -95,7 +95,7 @@ private struct AcceptGate: AvailableConnectionsDelegate {
         guard count < connectionsMax else { return false }
         // The server asks again only when a connection closes, so it must accept one in any case.
         guard count > 0, !FileDescriptors.hasSpare(reserving: Self.descriptorsReserved) else { return true }
-        if messages.turn() != nil {
+        if messages.admit() != nil {
             logger.warning(
                 "New connections to the HTTP API wait, because too many files are open; raise 'ulimit -Hn'",
                 metadata: ["holdfast.connections": "\(count)", "holdfast.limit": "\(FileDescriptors.limit)"]
@@ -110,12 +110,12 @@ final class AcceptErrors: ChannelInboundHandler, Sendable {
     typealias InboundIn = any Channel
 
     private let logger: Logger
-    private let messages = Seldom()
+    private let messages = LogThrottle()
 
     init(_ logger: Logger) { self.logger = logger }
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
-        guard messages.turn() != nil else { return }
+        guard messages.admit() != nil else { return }
         logger.warning(
             "The HTTP API cannot accept a connection; if there are too many open files, raise 'ulimit -n'",
             metadata: ["holdfast.error": "\(error)"]

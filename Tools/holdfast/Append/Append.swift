@@ -81,11 +81,11 @@ struct Append: AsyncParsableCommand {
     func run() async throws {
         let outcome = try await AppendRun(self, try ObjectReader(file)).run()
         if let file, outcome.read == 0, outcome.malformed == 0 {
-            talk("holdfast: The input '\(file)' contains no JSON object, so nothing was queued.")
+            errorOutput("holdfast: The input '\(file)' contains no JSON object, so nothing was queued.")
         }
         if !printAcks { try printSummary(outcome) }
         if outcome.read > 0, outcome.totals.allSatisfy({ $0.duplicates == outcome.read }), !HoldfastTool.wantsJSON {
-            talk(
+            errorOutput(
                 "holdfast: Nothing was queued, because every write was queued before. If the writes are new, raise the "
                     + "incarnation, or leave out origin, incarnation and sequence."
             )

@@ -150,7 +150,7 @@ struct AppendCall: Sendable {
     ) async throws -> (receipts: [AppendReceipt], isPipeClosed: Bool) {
         let places = batch.places
         do {
-            let members: Members = ["regions": regions, "epoch": ifEpoch]
+            let members: JSONFields = ["regions": regions, "epoch": ifEpoch]
             let request = ControlMessage("append", members, batch.new.isEmpty ? .writes(batch.known) : .new(batch.new))
             guard case .appended(let receipts) = try FailoverOutcome(try await store.answer(request)),
                 receipts.count == regions.count

@@ -51,7 +51,7 @@ struct Init: AsyncParsableCommand {
     )
     var suspectAfterMs = NumberOrDuration<1>(milliseconds: 15_000)
     @Option(help: ArgumentHelp("Turn leases of this length on: see 'region lease'.", valueName: "duration"))
-    var lease: LengthOfTime?
+    var lease: DurationArgument?
     @Option(help: "The number of events that the history keeps; 0: none.")
     var historyCapacity = 256
     @Option(help: "The most entries in each queue.")
@@ -84,7 +84,9 @@ struct Init: AsyncParsableCommand {
         let identity = controller.storeID
         await controller.close()
         if case .overlay(let name)? = try? FileSystem.kind(at: store) {
-            talk("holdfast: \(store) is on \(name). Move it to a separate volume, so that it survives the container.")
+            errorOutput(
+                "holdfast: \(store) is on \(name). Move it to a separate volume, so that it survives the container."
+            )
         }
         let next = "holdfast append \(shellQuoted(store)) --region \(regions.last?.rawValue ?? "") --incarnation 0 FILE"
         try format.forObject.print([

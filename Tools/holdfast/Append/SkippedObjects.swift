@@ -51,7 +51,7 @@ struct SkippedObjects {
             tell()
             let lines = object.text.count { $0 == UInt8(ascii: "\n") }
             let extent = lines > 0 ? " Skipped lines \(object.line) to \(object.line + UInt64(lines))." : ""
-            talk("holdfast: \(object.place(line: fault.line).name) is skipped: \(fault.reason).\(extent)")
+            errorOutput("holdfast: \(object.place(line: fault.line).name) is skipped: \(fault.reason).\(extent)")
         }
         (reason, last) = (object.isAlone ? fault.reason : "", line)
     }
@@ -61,7 +61,7 @@ struct SkippedObjects {
         untold = nil
         let those =
             lines.count == 1 ? "Line \(lines.lowerBound) is" : "Lines \(lines.lowerBound) to \(lines.upperBound) are"
-        talk("holdfast: \(those) skipped for the same reason.")
+        errorOutput("holdfast: \(those) skipped for the same reason.")
     }
 
     /// Reports how many lines were skipped, and returns when their texts are on the disk.
@@ -69,7 +69,7 @@ struct SkippedObjects {
         tell()
         try Self.saving { _ = try rejected?.syncWhereDisk() }
         guard count > 0 else { return }
-        talk("holdfast: \(counted(count, "malformed line was", "malformed lines were")) skipped.")
+        errorOutput("holdfast: \(counted(count, "malformed line was", "malformed lines were")) skipped.")
     }
 }
 

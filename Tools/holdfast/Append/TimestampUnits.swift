@@ -17,7 +17,7 @@ struct TimestampUnits {
         default: return
         }
         hasWarned = true
-        talk(
+        errorOutput(
             "holdfast: \(object.place().name): \"timestampMs\" seems to be in \(unit). The value is used unchanged, as "
                 + "milliseconds. Other lines are not checked for this."
         )

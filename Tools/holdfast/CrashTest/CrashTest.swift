@@ -128,7 +128,7 @@ struct CrashTest: AsyncParsableCommand {
             do throws(SystemError) {
                 try FileSystem.removeTree(place.directory)
             } catch {
-                talk("holdfast: '\(place.directory)' could not be removed: \(error.description)")
+                errorOutput("holdfast: '\(place.directory)' could not be removed: \(error.description)")
             }
         }
         // This fails, as intended, if the directory has other files.
@@ -159,7 +159,7 @@ struct CrashTest: AsyncParsableCommand {
             Field(text: "repeat", "\(again) --rounds \(max(1, run.rounds)) --keep").inTable(if: !isGood),
         ])
         guard isGood else {
-            talk(
+            errorOutput(
                 "holdfast: The store violated its guarantees: \(counted(UInt64(run.violations.count), "violation")). "
                     + "Please report the violations, and keep \(directory)."
             )

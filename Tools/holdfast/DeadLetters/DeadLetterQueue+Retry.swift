@@ -44,7 +44,7 @@ extension DeadLetterQueue {
             let (selection, found) = try changed.find()
             let (retried, dropped, left) = try await argument.withStore { store in
                 // The check runs here, so that it also protects a service of an earlier release.
-                let checked: Members = ["force": store.usesSocket ? nil : true]
+                let checked: JSONFields = ["force": store.usesSocket ? nil : true]
                 let retry = GuardedRetry(
                     region,
                     selection.letters(found),
@@ -112,7 +112,7 @@ extension DeadLetterQueue {
             else { return }
             let (passed, parked) = (head - min(head, first), UInt64(dead.count { $0 >= first }))
             guard passed > parked else { return }
-            talk(
+            errorOutput(
                 "holdfast: \(counted(passed - parked, "later write has", "later writes have")) left the queue since. If one "
                     + "had the key of a dead letter, '\(region)' now gets an older value after it, unless its receiver "
                     + "compares times or clocks."

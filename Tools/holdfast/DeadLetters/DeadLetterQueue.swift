@@ -75,7 +75,7 @@ struct DeadLetterQueue: ParsableCommand {
             }
             let none = filter.key.map { "No dead letter has the key '\(printable($0))'." }
             try printer.end(empty: none ?? (selection.isAll ? "There are no dead letters." : "No dead letter matches."))
-            if format != .table, printer.count == 0, let none { talk("holdfast: \(none)") }
+            if format != .table, printer.count == 0, let none { errorOutput("holdfast: \(none)") }
         }
     }
 }

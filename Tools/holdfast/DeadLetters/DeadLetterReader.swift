@@ -29,12 +29,12 @@ extension StoreReader {
     private func deadLetters(_ region: RegionID, from start: UInt64) throws(HoldfastError) -> (
         letters: [DeadLetter], next: UInt64?
     ) {
-        try look { (view) throws(HoldfastError) in
+        try withSnapshot { (view) throws(HoldfastError) in
             var letters: [DeadLetter] = []
             var bytes = 0
             var next: UInt64?
             try view.deadLetters(of: region, from: start) { (letter) throws(HoldfastError) in
-                guard letters.count < Self.lookEntries, bytes < view.lookBytes else {
+                guard letters.count < Self.lookEntries, bytes < view.readBytes else {
                     next = letter.position
                     return false
                 }

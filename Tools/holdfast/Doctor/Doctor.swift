@@ -26,9 +26,9 @@ struct Doctor: ParsableCommand {
         guard isRemote || FileSystem.exists(store + "/data.mdb") else {
             throw HoldfastError(code: .notFound, message: "'\(store)/data.mdb' does not exist.").at(store)
         }
-        var examination = Examination(store: store)
-        if isRemote { try examination.lookAtNode() } else { examination.lookAround() }
-        examination.lookInside()
+        var examination = Diagnostics(store: store)
+        if isRemote { try examination.checkNode() } else { examination.checkEnvironment() }
+        examination.checkContents()
         let printer = ListPrinter(format.forList)
         for result in examination.results {
             let advised = result.message + (result.action.map { " \($0)" } ?? "")

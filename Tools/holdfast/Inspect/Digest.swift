@@ -28,7 +28,7 @@ struct Digest: ParsableCommand {
     func run() throws {
         let store = try ClosedStore(argument.store, otherwise: ", or compare the output of 'holdfast queues' instead.")
         try store.checkIsWhole()
-        let digest = try store.reader.look { (view) throws(HoldfastError) in try StoreDigest(view) }
+        let digest = try store.reader.withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
         guard let region else {
             let regions = digest.regions.map { Field(text: $0.region.rawValue, $0.digest.text) }
             let parts = digest.regions.map { JSON.object(fields($0).members) }

@@ -17,7 +17,7 @@ struct EntrySearch {
         guard position < queue.end else {
             throw failure(.neverQueued, "\(subject) has not been used yet; the queue has \(held).", position)
         }
-        let (fate, lost) = try reader.look(at: region) { (view, row) throws(HoldfastError) in
+        let (fate, lost) = try reader.withSnapshot(at: region) { (view, row) throws(HoldfastError) in
             try view.fate(at: position, of: region, row)
         }
         let time = lost.map { " That was recorded at \($0.at.text)." } ?? ""
@@ -46,7 +46,7 @@ struct EntrySearch {
     }
 
     func entry(origin: RegionID, incarnation: UInt64?, sequence: UInt64) throws -> QueueEntry {
-        let known = try reader.look(at: region) { (view, row) throws(HoldfastError) in
+        let known = try reader.withSnapshot(at: region) { (view, row) throws(HoldfastError) in
             try view.incarnations(of: origin, with: sequence, row)
         }
         guard incarnation != nil || known.count < 2 else {
@@ -62,7 +62,7 @@ struct EntrySearch {
         let subject =
             "Write \(sequence) of '\(origin)'\(life.map { ", incarnation \($0)," } ?? "") for region '\(region)'"
         func state() throws(HoldfastError) -> (fate: WriteFate, retried: UInt64) {
-            try reader.look(at: region) { (view, row) throws(HoldfastError) in
+            try reader.withSnapshot(at: region) { (view, row) throws(HoldfastError) in
                 (try view.fate(of: identity, row), row.counters.retried)
             }
         }
@@ -99,7 +99,7 @@ struct EntrySearch {
             case .deleted, .moved: "holdfast history \(place)"
             case .delivered, .retried, .drained, .neverQueued, .forgotten: "holdfast queues \(shellQuoted(store))"
             }
-        let members: Members = ["region": region, "position": position, "fate": fate.rawValue]
+        let members: JSONFields = ["region": region, "position": position, "fate": fate.rawValue]
         return Failure(.notFound, message, next: next, members.all)
     }
 }

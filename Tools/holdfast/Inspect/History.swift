@@ -27,7 +27,7 @@ struct History: ParsableCommand {
 
     func run() throws {
         let reader = try argument.openReader()
-        let entries = try reader.look { (view) throws(HoldfastError) in try view.historyEntries() }
+        let entries = try reader.withSnapshot { (view) throws(HoldfastError) in try view.historyEntries() }
         // A removed region still has its events.
         if !regions.names.isEmpty {
             try regions.check(try reader.regions() + entries.compactMap(\.region), argument.store)

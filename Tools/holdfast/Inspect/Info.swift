@@ -62,7 +62,7 @@ struct Info: ParsableCommand {
     private func printMetrics() throws {
         let reader = try argument.openReader()
         let (size, user) = (try reader.size(), try StoreLocation(argument.given).owner())
-        let exposition = try reader.look { (view) throws(HoldfastError) in
+        let exposition = try reader.withSnapshot { (view) throws(HoldfastError) in
             StoreExposition(
                 path: argument.store,
                 state: try StoreState(view),

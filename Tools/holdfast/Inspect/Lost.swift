@@ -43,7 +43,7 @@ struct Lost: ParsableCommand {
             return printer.count < limit ?? .max
         }
         // A removed region can have rows, so a region is unknown only if it has none.
-        if let region, printer.count == 0 { try reader.look(at: region) { _, _ in } }
+        if let region, printer.count == 0 { try reader.withSnapshot(at: region) { _, _ in } }
         try printer.end(empty: "Nothing was lost.")
         if let damaged {
             throw Failure.damaged(

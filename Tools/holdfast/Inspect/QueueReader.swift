@@ -46,7 +46,7 @@ final class QueueReader {
     /// The reasons are read again only if the last ones do not explain `positions`, since a queue can have many gaps.
     func gaps(at positions: ClosedRange<UInt64>) throws(HoldfastError) -> QueueGaps {
         if let knownGaps, knownGaps.areNoted(positions) { return knownGaps }
-        let gaps = try reader.look { (view) throws(HoldfastError) in try view.gaps(of: region, queue: queue) }
+        let gaps = try reader.withSnapshot { (view) throws(HoldfastError) in try view.gaps(of: region, queue: queue) }
         knownGaps = gaps
         return gaps
     }
@@ -61,7 +61,7 @@ final class QueueReader {
         // The next expected position; nil after a damaged block, because its end is unknown.
         var next: UInt64? = range.lowerBound
         while key <= range.upperBound {
-            var found = try look(from: key, through: range.upperBound).blocks
+            var found = try readBlocks(from: key, through: range.upperBound).blocks
             // Positions below this one were read already; a merged block can contain them again.
             var told: UInt64 = 0
             if let next, key > range.lowerBound, found.first.map({ $0.position > next }) ?? true,
@@ -128,7 +128,7 @@ final class QueueReader {
         while true {
             let part = positions.suffix(count)
             guard let first = part.first, let last = part.last else { return [] }
-            let found = try look(from: first, through: last)
+            let found = try readBlocks(from: first, through: last)
             guard count == 1 || found.isComplete else {
                 count = max(1, count / 8)
                 continue
@@ -140,8 +140,10 @@ final class QueueReader {
 
     /// The block that has a position, and begins before it; nil if there is none.
     private func block(with position: UInt64) throws(HoldfastError) -> Found? {
-        let start = try reader.look { (view) throws(HoldfastError) in try view.blockStart(of: queue, at: position) }
-        guard let found = try look(from: start, through: start).blocks.first,
+        let start = try reader.withSnapshot { (view) throws(HoldfastError) in
+            try view.blockStart(of: queue, at: position)
+        }
+        guard let found = try readBlocks(from: start, through: start).blocks.first,
             case .success(let block) = found.stored, block.header.lastPosition >= position
         else { return nil }
         return found
@@ -157,11 +159,11 @@ final class QueueReader {
     private typealias Found = (position: UInt64, stored: Result<VerifiedBlock, FormatError>)
 
     /// The blocks that begin within a range; not all of them if they are large.
-    private func look(
+    private func readBlocks(
         from start: UInt64,
         through end: UInt64
     ) throws(HoldfastError) -> (blocks: [Found], isComplete: Bool) {
-        try reader.look { (view) throws(HoldfastError) in
+        try reader.withSnapshot { (view) throws(HoldfastError) in
             var found: [Found] = []
             var isComplete = true
             var bytes: UInt64 = 0
@@ -174,7 +176,7 @@ final class QueueReader {
                     found.append((position, .failure(error)))
                 }
                 bytes += block.storedBytes
-                isComplete = bytes < UInt64(view.lookBytes) || position == end
+                isComplete = bytes < UInt64(view.readBytes) || position == end
                 return isComplete
             }
             return (found, isComplete)
@@ -182,7 +184,7 @@ final class QueueReader {
     }
 
     private func keys(from start: UInt64, through end: UInt64) throws(HoldfastError) -> [UInt64] {
-        try reader.look { (view) throws(HoldfastError) in
+        try reader.withSnapshot { (view) throws(HoldfastError) in
             var found: [UInt64] = []
             try view.forEachBlockPosition(of: queue, from: start) { position in
                 guard position <= end else { return false }

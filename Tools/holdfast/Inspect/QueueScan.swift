@@ -13,7 +13,7 @@ struct QueueScan {
     private var damage = Damage()
 
     init(_ reader: StoreReader, _ store: String) throws(HoldfastError) {
-        let (now, rows) = try reader.look { (view) throws(HoldfastError) in
+        let (now, rows) = try reader.withSnapshot { (view) throws(HoldfastError) in
             // Entries can be read even if the controller's rows are damaged.
             let stored = (try? view.machine().time) ?? Timestamp(milliseconds: 0)
             var rows: [(region: RegionID, row: RegionRow, beyond: UInt64?)] = []

@@ -14,7 +14,7 @@ struct QueueWatch {
 
     /// The last reading, and the messages about it.
     private struct State {
-        var sight: QueueSight?
+        var sight: QueuesSample?
         var note: String?
         var failure: HoldfastError?
         /// Whether the last reading has a new message to print.
@@ -26,7 +26,7 @@ struct QueueWatch {
     /// If the first reading fails, this throws. If a later one fails, it is repeated until the store can be read again.
     func run() throws {
         var state = State()
-        look(&state)
+        poll(&state)
         if let failure = state.failure { throw failure }
         if Output.isTerminal, !isJSON, ProcessInfo.processInfo.environment["TERM"] != "dumb" {
             try draw(&state)
@@ -36,11 +36,11 @@ struct QueueWatch {
         if let failure = state.failure { throw failure }
     }
 
-    private func look(_ state: inout State) {
+    private func poll(_ state: inout State) {
         do throws(HoldfastError) {
             // Open the store each time, so that the numbers are current after a compaction or a restore, too.
             let place = StoreLocation(store)
-            var look = try QueueLook(at: place.store, of: regions)
+            var look = try QueuesSnapshot(at: place.store, of: regions)
             look.errors = place.sendErrors()
             state.hasNews = state.failure != nil
             if state.failure != nil { state.note = nil }
@@ -53,7 +53,7 @@ struct QueueWatch {
                 state.note = damage
                 state.hasNews = true
             }
-            state.sight = QueueSight(look, after: state.sight?.look)
+            state.sight = QueuesSample(look, after: state.sight?.look)
         } catch {
             state.hasNews = state.failure?.code != error.code
             state.failure = error
@@ -66,9 +66,9 @@ struct QueueWatch {
     private func list(_ state: inout State) throws {
         var (looks, due) = (0, System.monotonicNanoseconds)
         while true {
-            if looks > 0 { look(&state) }
+            if looks > 0 { poll(&state) }
             looks += 1
-            if state.hasNews { talk("holdfast: \(printable(state.note ?? "The store can be read again."))") }
+            if state.hasNews { errorOutput("holdfast: \(printable(state.note ?? "The store can be read again."))") }
             if state.failure == nil, let sight = state.sight {
                 try Output().print(sight.look.queues.map { line($0, sight) })
             }
@@ -78,7 +78,7 @@ struct QueueWatch {
         }
     }
 
-    private func line(_ queue: QueueStatistics, _ sight: QueueSight) -> String {
+    private func line(_ queue: QueueStatistics, _ sight: QueuesSample) -> String {
         let (now, rate) = (sight.look.time, sight.rates[queue.region])
         let outlook = rate?.outlook(queue.entries)
         guard !isJSON else {
@@ -135,7 +135,7 @@ struct QueueWatch {
                 switch events.next(within: Self.wait(until: due)) {
                 case .none:
                     guard System.monotonicNanoseconds >= due else { continue }
-                    look(&state)
+                    poll(&state)
                     looks += 1
                     due = next(due)
                     try show()
@@ -181,7 +181,7 @@ struct QueueWatch {
         try printer.end(empty: "The deployment has no region.", notes: notes)
     }
 
-    private func fields(_ queue: QueueStatistics, _ sight: QueueSight) -> [Field] {
+    private func fields(_ queue: QueueStatistics, _ sight: QueuesSample) -> [Field] {
         let (look, rate) = (sight.look, sight.rates[queue.region])
         let use = queue.limitUse(at: look.time)
         let hasLimits = look.queues.contains { $0.limitUse(at: look.time) != nil }

@@ -39,7 +39,7 @@ struct Queues: ParsableCommand {
             valueName: "duration"
         )
     )
-    var interval: LengthOfTime?
+    var interval: DurationArgument?
     @Option(help: "With --watch: end after this number of readings.")
     var limit: Int?
     @Option(help: .hidden)
@@ -76,7 +76,7 @@ struct Queues: ParsableCommand {
                 style: Style(color)
             ).run()
         }
-        let look = try QueueLook(at: argument.store, of: regions)
+        let look = try QueuesSnapshot(at: argument.store, of: regions)
         let hasLimits = look.queues.contains { $0.limitUse(at: look.time) != nil }
         let printer = ListPrinter(format.forList, style: Style(color))
         for queue in look.queues {

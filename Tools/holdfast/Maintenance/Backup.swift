@@ -63,7 +63,7 @@ struct Backup: ParsableCommand, Interruptible {
         try checkNewDirectory(to)
         let identity = try reader.superblock().store
         if try DirectoryLock.user(of: store) != nil {
-            talk(
+            errorOutput(
                 "The store is in use: a read transaction stays open until the copy is written, so the store's file "
                     + "can grow."
             )

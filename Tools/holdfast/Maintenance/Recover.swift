@@ -53,7 +53,7 @@ struct Recover: ParsableCommand, Interruptible {
         let report = try StoreRecover.run(
             argument.store,
             to: to,
-            knowing: StoreRecover.Knowledge(
+            knowing: StoreRecover.Overrides(
                 local: local,
                 epoch: epoch,
                 queues: Dictionary(queues.map { ($0.queue, $0.region) }) { _, last in last }

@@ -31,7 +31,7 @@ extension Region {
 
 extension StoreAccess {
     /// Changes the named settings of the deployment.
-    func configure(_ changes: Members) async throws(HoldfastError) -> [FailoverEvent] {
+    func configure(_ changes: JSONFields) async throws(HoldfastError) -> [FailoverEvent] {
         try FailoverOutcome(try await answer(ControlMessage("configure", changes))).events
     }
 }

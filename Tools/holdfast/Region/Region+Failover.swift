@@ -26,7 +26,7 @@ extension Region {
         @Option(help: "Whether a silent primary is replaced without an operator.")
         var automatic: Switch?
         @Option(help: ArgumentHelp("How long a region may be silent before it becomes suspect.", valueName: "duration"))
-        var suspectAfter: LengthOfTime?
+        var suspectAfter: DurationArgument?
         @Option(
             help: ArgumentHelp(
                 "The regions that may be promoted, best tier first: commas inside a tier, semicolons between tiers; "
@@ -48,7 +48,7 @@ extension Region {
         @OptionGroup var format: FormatOption
 
         func run() async throws {
-            var changes: Members = [
+            var changes: JSONFields = [
                 "automaticFailover": automatic.map { $0 == .on }, "tiers": tiers, "local": local,
                 "suspectAfterMs": suspectAfter.map { Int64(clamping: $0.milliseconds) },
                 "historyCapacity": historyCapacity,

@@ -113,7 +113,7 @@ extension Region {
             } catch {
                 reason = "\(error)"
             }
-            talk(
+            errorOutput(
                 "holdfast: The command has failed for '\(lead.region)' in epoch \(lead.epoch), and runs again: \(printable(reason))"
             )
             return false
@@ -143,6 +143,6 @@ private struct ServiceState {
     private mutating func report(_ text: String, isStale: Bool) {
         self.isStale = isStale
         let object = JSON.object([("stale", isStale.json), ("message", text.json)])
-        talk(HoldfastTool.takesText ? "holdfast: \(printable(text))" : object.line)
+        errorOutput(HoldfastTool.takesText ? "holdfast: \(printable(text))" : object.line)
     }
 }

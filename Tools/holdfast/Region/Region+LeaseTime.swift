@@ -19,7 +19,7 @@ extension Region {
 
         @OptionGroup var argument: StoreArgument
         @Argument(help: ArgumentHelp("The new length, or none.", valueName: "duration"))
-        var length: Limit<LengthOfTime>?
+        var length: Limit<DurationArgument>?
         @OptionGroup var format: FormatOption
 
         func run() async throws {

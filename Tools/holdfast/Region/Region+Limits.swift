@@ -30,7 +30,7 @@ extension Region {
         @Option(help: ArgumentHelp("The most bytes, or none.", valueName: "size"))
         var bytes: Limit<ByteCount>?
         @Option(help: ArgumentHelp("The longest time that an entry may wait, or none.", valueName: "duration"))
-        var age: Limit<LengthOfTime>?
+        var age: Limit<DurationArgument>?
         @Option(help: "What an append does that would exceed a limit: reject or dropOldest.")
         var overflow: OverflowArgument?
         @Option(
@@ -119,7 +119,7 @@ extension Region {
                 guard limits.entriesMax == nil, limits.bytesMax == nil, limits.ageMaxMilliseconds == nil else {
                     continue
                 }
-                talk(
+                errorOutput(
                     "holdfast: The queue of region '\(region)' has no limit, so nothing is dropped. Add --entries or "
                         + "--bytes: the oldest entries over that limit are dropped at once."
                 )
@@ -146,7 +146,7 @@ extension Region {
         // MARK: Showing
 
         private func show() throws {
-            let (state, total) = try argument.openReader().look { (view) throws(HoldfastError) in
+            let (state, total) = try argument.openReader().withSnapshot { (view) throws(HoldfastError) in
                 (try StoreState(view), try view.totalLimits())
             }
             try state.check(region, argument.store)

@@ -23,7 +23,7 @@ extension Region {
         @Option(help: "The reason, shown with the region's status; at most 1,024 bytes.")
         var reason = ""
         @Option(name: .customLong("for"), help: ArgumentHelp("The length of the pause.", valueName: "duration"))
-        var length: LengthOfTime?
+        var length: DurationArgument?
         @Option(
             help: ArgumentHelp("The end of the pause: \(TypedTime.help).", valueName: "time"),
             transform: TypedTime.init

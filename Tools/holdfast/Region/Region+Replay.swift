@@ -46,7 +46,7 @@ extension Region {
         @Option(help: ArgumentHelp("The most bytes a second, or none.", valueName: "size"))
         var bytesRate: Limit<ByteCount>?
         @Option(help: ArgumentHelp("The longest time for sending a batch.", valueName: "duration"))
-        var timeout: LengthOfTime?
+        var timeout: DurationArgument?
         @Option(help: ArgumentHelp("The most attempts for an entry that the region refuses, or none.", valueName: "n"))
         var attemptsMax: Limit<Count>?
         @Option(help: "What happens after the last attempt: halt, park or parkKey.")
@@ -57,9 +57,9 @@ extension Region {
                 valueName: "duration"
             )
         )
-        var backoffBase: LengthOfTime?
+        var backoffBase: DurationArgument?
         @Option(help: ArgumentHelp("The longest wait after any failure.", valueName: "duration"))
-        var backoffMax: LengthOfTime?
+        var backoffMax: DurationArgument?
         @OptionGroup var format: FormatOption
 
         private var region: RegionID { named.name }
@@ -112,7 +112,7 @@ extension Region {
                     return settings
                 }
             } else {
-                settings = try argument.openReader().look(at: region) { (view, _) throws(HoldfastError) in
+                settings = try argument.openReader().withSnapshot(at: region) { (view, _) throws(HoldfastError) in
                     try view.replaySettings(region)
                 }
             }
@@ -128,7 +128,7 @@ extension Region {
                 return try await store.replaySettings(for: region)
             } catch {
                 guard error.code == .damaged else { throw error }
-                talk("\(error.message)\nAll settings that are not given get their default values.")
+                errorOutput("\(error.message)\nAll settings that are not given get their default values.")
                 return .standard
             }
         }

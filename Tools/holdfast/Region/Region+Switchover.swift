@@ -28,7 +28,7 @@ extension Region {
                 valueName: "duration"
             )
         )
-        var within: LengthOfTime?
+        var within: DurationArgument?
         @OptionGroup var epoch: EpochOption
         @OptionGroup var cause: ReasonOption
 

@@ -49,9 +49,9 @@ struct Region: ParsableCommand {
         }
 
         /// Runs a command that changes the acting primary, and prints the result.
-        func promote(_ command: FailoverCommand, _ more: Members) async throws {
+        func promote(_ command: FailoverCommand, _ more: JSONFields) async throws {
             let (promotion, missing) = try await argument.withStore { store in
-                let promotion = try await store.execute(command, Members(more.all + [("progress", true.json)]))
+                let promotion = try await store.execute(command, JSONFields(more.all + [("progress", true.json)]))
                     .promotion
                 return (promotion, promotion.missing(try? await store.state().plan()))
             }

@@ -61,12 +61,12 @@ struct QueueMove {
     }
 
     private mutating func examine(_ here: StoreReader, _ there: StoreReader, _ targetScan: inout QueueScan) throws {
-        let earlier = try here.look { $0.keptChanges().removals.map(\.intent) }.filter {
+        let earlier = try here.withSnapshot { $0.retainedChanges().removals.map(\.intent) }.filter {
             $0.queue == intent.queue && $0.action == .move
         }
         let verified = earlier.filter { $0.target == intent.target }.map(\.positions.upperBound).max() ?? 0
         let number = target.row.number
-        let seen = try there.look { (view) throws(HoldfastError) in try view.acceptedIdentities(of: number) }
+        let seen = try there.withSnapshot { (view) throws(HoldfastError) in try view.acceptedIdentities(of: number) }
         var (scan, held, added) = (scan, IdentitySet?.none, Tally())
         try scan.forEach(in: source, EntrySelection()) { entry in
             tally.add(entry.write.rawBytes)
@@ -105,7 +105,7 @@ struct QueueMove {
     private func checkRoom(for added: Tally, _ reader: StoreReader) throws {
         let (row, limits) = (target.row, target.row.limits)
         guard limits.overflow == .dropOldest, added.entries > 0 else { return }
-        let total = try reader.look { (view) throws(HoldfastError) in try view.totalLimits() }
+        let total = try reader.withSnapshot { (view) throws(HoldfastError) in try view.totalLimits() }
         // Replicas count raw bytes, and compression is not certain.
         let fits =
             row.entries + added.entries <= limits.entriesMax ?? .max

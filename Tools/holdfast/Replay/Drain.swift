@@ -144,7 +144,7 @@ struct Drain: AsyncParsableCommand {
     private func tellLost(_ store: StoreAccess, since known: UInt64) async throws -> UInt64 {
         let lost = try await store.statistics(of: region).lost
         if lost > known {
-            talk(
+            errorOutput(
                 "holdfast: \(counted(lost - known, "entry", "entries")) of region \(region) were damaged or missing, "
                     + "and are recorded as lost. Run: holdfast lost \(shellQuoted(argument.store)) --region \(region)"
             )

@@ -87,7 +87,7 @@ struct Replay: AsyncParsableCommand {
             valueName: "duration"
         )
     )
-    var giveUpAfter: LengthOfTime?
+    var giveUpAfter: DurationArgument?
     @Flag(help: "Report each batch on standard error, and print the command's standard error.")
     var verbose = false
     @Option(
@@ -109,9 +109,9 @@ struct Replay: AsyncParsableCommand {
         let signals = await Signals([SIGINT, SIGTERM])
         // Check the files first, so that an invalid one is reported before anything else happens.
         for name in try transport.checkFiles() {
-            talk("The header '\(printable(name))' is not sent as given: 'holdfast replay' sets it itself.")
+            errorOutput("The header '\(printable(name))' is not sent as given: 'holdfast replay' sets it itself.")
         }
-        let turns = try await ReplayTurns.open(argument.path.given, region)
+        let turns = try await TransientStore.open(argument.path.given, region)
         let end: ReplayRun.End
         var summary: ReplaySummary
         do {
@@ -134,14 +134,14 @@ struct Replay: AsyncParsableCommand {
         try tell(end, summary)
     }
 
-    private func send(_ turns: ReplayTurns, _ signals: Signals) async throws -> (ReplayRun.End, ReplaySummary) {
-        let before = try turns.look()
+    private func send(_ turns: TransientStore, _ signals: Signals) async throws -> (ReplayRun.End, ReplaySummary) {
+        let before = try turns.queueStatistics()
         let receiver = ReplayReceiver(transport, turns, before, isVerbose: verbose, asJSON: asJSON)
         defer { receiver.endProgress() }
         let run = ReplayRun(turns, receiver, once: once, giveUpAfterMilliseconds: giveUpAfter?.milliseconds)
         ServiceManager.reportReady()
         let end = try await run.send(signals)
-        let after = try turns.look()
+        let after = try turns.queueStatistics()
         return (end, ReplaySummary(before: before, after: after, tally: receiver.tally, redelivered: run.redelivered))
     }
 
@@ -157,7 +157,9 @@ struct Replay: AsyncParsableCommand {
             failure?.message += " \(summary.sentences)"
         }
         guard var failure else {
-            return talk(asJSON ? summary.json.line : printable(summary.text(store: argument.store), keepingLines: true))
+            return errorOutput(
+                asJSON ? summary.json.line : printable(summary.text(store: argument.store), keepingLines: true)
+            )
         }
         failure.add([("message", failure.message.json), ("region", region.json), ("summary", summary.json)])
         throw failure

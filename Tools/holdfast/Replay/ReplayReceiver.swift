@@ -65,7 +65,7 @@ final class ReplayReceiver: Sendable {
     }
 
     private let transport: ReplayTransport
-    private let turns: ReplayTurns
+    private let turns: TransientStore
     private let region: RegionID
     /// Whether every batch is reported on standard error, with the output of the command.
     private let isVerbose: Bool
@@ -78,7 +78,7 @@ final class ReplayReceiver: Sendable {
 
     init(
         _ transport: ReplayTransport,
-        _ turns: ReplayTurns,
+        _ turns: TransientStore,
         _ before: QueueStatistics,
         isVerbose: Bool,
         asJSON: Bool
@@ -279,7 +279,7 @@ final class ReplayReceiver: Sendable {
     /// Prints a report on standard error, as a JSON object or as text.
     private func tell(_ members: [(String, JSON)], _ text: String) {
         endProgress()
-        talk(asJSON ? JSON.object([("region", region.json)] + members).line : "holdfast: \(text)")
+        errorOutput(asJSON ? JSON.object([("region", region.json)] + members).line : "holdfast: \(text)")
     }
 
     private func tell(

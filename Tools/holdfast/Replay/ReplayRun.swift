@@ -27,7 +27,7 @@ final class ReplayRun: Sendable {
         case nothing
     }
 
-    private let turns: ReplayTurns
+    private let turns: TransientStore
     private let receiver: ReplayReceiver
     private let once: Bool
     private let giveUpAfterMilliseconds: UInt64?
@@ -45,7 +45,7 @@ final class ReplayRun: Sendable {
     /// With `--once`, how long an error of the store may last before the replay ends.
     private static let storeTroubleNanoseconds: UInt64 = 1_000_000_000
 
-    init(_ turns: ReplayTurns, _ receiver: ReplayReceiver, once: Bool, giveUpAfterMilliseconds: UInt64?) {
+    init(_ turns: TransientStore, _ receiver: ReplayReceiver, once: Bool, giveUpAfterMilliseconds: UInt64?) {
         self.turns = turns
         self.receiver = receiver
         self.once = once
@@ -108,7 +108,7 @@ final class ReplayRun: Sendable {
     /// entry leaves the queue for too long.
     private func watch() async -> Event {
         var told: Pause?
-        var trouble: Trouble?
+        var trouble: StoreFailure?
         var head: UInt64?
         var since = System.monotonicNanoseconds
         while !Task.isCancelled {
@@ -116,7 +116,7 @@ final class ReplayRun: Sendable {
             let version = turns.signal.version(of: turns.region)
             let queue: QueueStatistics
             do throws(HoldfastError) {
-                queue = try turns.look()
+                queue = try turns.queueStatistics()
             } catch {
                 // This happens only where commits repeatedly interrupt the read.
                 if error.code == .inUse { continue }
@@ -147,13 +147,13 @@ final class ReplayRun: Sendable {
     }
 
     /// An error of the store, and when it started.
-    private struct Trouble {
+    private struct StoreFailure {
         var error: HoldfastError
         var since: UInt64
     }
 
     /// Reports a current error of the store; returns it if waiting will not fix it.
-    private func lasting(_ trouble: inout Trouble?) -> HoldfastError? {
+    private func lasting(_ trouble: inout StoreFailure?) -> HoldfastError? {
         guard let status = service.status(of: turns.region), let error = status.storeError else {
             trouble = nil
             return nil
@@ -166,7 +166,7 @@ final class ReplayRun: Sendable {
         // Damage cannot be repaired while the store is open.
         if error.code == .damaged || once && isLasting { return error }
         if error != trouble?.error { receiver.tell(error) }
-        trouble = Trouble(error: error, since: since)
+        trouble = StoreFailure(error: error, since: since)
         return nil
     }
 

@@ -21,7 +21,7 @@ extension Replication {
         @OptionGroup var argument: StorePath
         @OptionGroup private var named: RequiredRegion
         @Option(help: ArgumentHelp("How long the region may take to catch up (default 10s).", valueName: "duration"))
-        var within: LengthOfTime?
+        var within: DurationArgument?
         @OptionGroup var format: FormatOption
 
         private var region: RegionID { named.name }

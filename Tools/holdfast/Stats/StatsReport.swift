@@ -89,7 +89,7 @@ struct StatsReport {
 
     func print(_ format: Format) throws {
         guard format == .table else { return try format.print(rows: ([total] + rows).map(fields)) }
-        guard total.tally.entries > 0 else { return talk("No queued entry matches.") }
+        guard total.tally.entries > 0 else { return errorOutput("No queued entry matches.") }
         let stored =
             "The queues take \(bytesText(total.whole?.stored ?? 0)); compression ratio \(decimal(total.ratio ?? 1))."
         var lines = ["\(counted(total.tally.entries, "entry", "entries")), \(bytesText(total.tally.bytes)). \(stored)"]

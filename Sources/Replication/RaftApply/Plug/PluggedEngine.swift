@@ -44,7 +44,7 @@ final class PluggedEngine: ConsensusEngine {
     /// How many rounds of maintenance a claim to lead is valid; the leader renews it in each.
     private static let claimRounds: Int64 = 5
 
-    let handed = HandedEntries()
+    let handed = ApplyQueue()
     /// The index of the first command, if the member was empty then and has restored no snapshot since.
     let begin = Lock<UInt64?>(nil)
     private let stateMachine: FailoverStateMachine

@@ -50,7 +50,7 @@ extension Replica {
         while !Task.isCancelled {
             do throws(HoldfastError) {
                 let leading = leaderSession
-                try await lookAtRegions(&watch, leading ?? session, isLeading: leading != nil)
+                try await examineRegions(&watch, leading ?? session, isLeading: leading != nil)
             } catch {
                 // The next round tries again. An error that stops the replica reaches the task that applies the log.
                 options.logger.debug("The regions' silence was not reported", metadata: ["holdfast.error": "\(error)"])
@@ -72,7 +72,7 @@ extension Replica {
         }
     }
 
-    private func lookAtRegions(
+    private func examineRegions(
         _ watch: inout RegionWatch,
         _ session: ReplicaSession,
         isLeading: Bool

@@ -11,7 +11,7 @@ extension Replica {
         /// The highest applied log index that has been synced to disk.
         var synced: UInt64
         var compaction = CompactionTrigger()
-        let fullDisk = Seldom()
+        let fullDisk = LogThrottle()
     }
 
     /// A member limits appends until it has sent no report for this time, or for three rounds if that is longer.
@@ -44,7 +44,7 @@ extension Replica {
         } catch {
             // The log keeps the entries after the reported index, so they can stay in memory until there is space.
             guard error.isDiskFull, case .log = source else { throw error }
-            if rounds.fullDisk.turn() != nil {
+            if rounds.fullDisk.admit() != nil {
                 options.logger.error(
                     "The disk is full, so the store cannot be synced",
                     metadata: ["holdfast.error": "\(error)"]

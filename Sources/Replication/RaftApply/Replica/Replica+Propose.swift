@@ -27,7 +27,7 @@ package final class ReplicaSession: Sendable {
     private let leadership: Leadership?
     private let state = Lock(State())
     /// One task at a time opens a session.
-    private let opening = Slots(1)
+    private let opening = AsyncSemaphore(1)
 
     package init(_ replica: Replica, while leadership: Leadership? = nil) {
         self.replica = replica

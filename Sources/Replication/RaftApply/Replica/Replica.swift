@@ -72,8 +72,8 @@ public final class Replica: Sendable {
     let clock: LogClock
     let applied: AppliedSignal
     let proposals: ProposalTable
-    let board = ReplayBoard()
-    let leases: LeaseBook
+    let board = ConsumerRegistry()
+    let leases: LeaseTracker
     let growth = Lock(LogGrowth())
     /// When this member last heard from each region, by its own clock.
     let heard = Lock<[RegionID: Int64]>([:])
@@ -84,7 +84,7 @@ public final class Replica: Sendable {
     /// Whether a compaction is due or running, during which this member must not lead.
     let wantsCompaction = Lock(false)
     /// Held while entries are applied, and while another store replaces the current one.
-    let storeChanges = Slots(1)
+    let storeChanges = AsyncSemaphore(1)
     let replaced = Lock<UInt64>(0)
     /// The identities for new writes; nil until the first of them.
     let numbers = Lock<ReplicaNumbers?>(nil)
@@ -170,7 +170,7 @@ public final class Replica: Sendable {
         self.engine = engine
         self.source = source
         self.options = options
-        leases = LeaseBook(time)
+        leases = LeaseTracker(time)
         clock = LogClock(time, stateMachine.time)
         applied = AppliedSignal(stateMachine.applied.index)
         proposals = ProposalTable(options)
@@ -228,7 +228,7 @@ extension Replica {
     /// Applies the log until the task is cancelled, or until an error stops the replica.
     func follow(_ log: any ReplicatedLog, _ transport: (any SnapshotTransport)?) async -> HoldfastError? {
         var wait = Backoff()
-        let outage = Seldom()
+        let outage = LogThrottle()
         while !Task.isCancelled {
             do throws(HoldfastError) {
                 try await checkIdentity(of: log)
@@ -249,7 +249,7 @@ extension Replica {
                     hasNewState()
                 } else if !error.isOutage {
                     return stateMachine.stop(error)
-                } else if outage.turn() != nil {
+                } else if outage.admit() != nil {
                     options.logger.warning("The log cannot be reached", metadata: ["holdfast.error": "\(error)"])
                 }
                 await wait.pause(clock.source)

@@ -181,7 +181,7 @@ extension FailoverCommand {
         switch kind {
         case .configure, .configureWithLease: return try configure(&reader, hasLease: kind == .configureWithLease)
         case .setLease: return .setLease(try reader.flag("lease") ? try reader.signed("lease") : nil)
-        case .closing: return .closing(try ClosingStep(&reader))
+        case .closing: return .closing(try PendingChangeStep(&reader))
         case .heartbeat: return .heartbeat(try reader.region("region"))
         case .clearResync: return .clearResync(try reader.region("region"))
         case .observe: return try observe(&reader)

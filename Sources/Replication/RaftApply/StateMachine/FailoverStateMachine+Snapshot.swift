@@ -22,7 +22,7 @@ extension FailoverStateMachine {
         defer { try? FileSystem.removeTree(scratch) }
         try await store.writeSnapshot(to: scratch)
         let reader = try StoreReader.open(scratch)
-        let digest = try reader.look { (view) throws(HoldfastError) in try ReplicaDigest(view) }
+        let digest = try reader.withSnapshot { (view) throws(HoldfastError) in try ReplicaDigest(view) }
         let file = scratch + "/data.mdb"
         let written = try StoreSnapshot.checksum(file)
         try system { () throws(SystemError) in
@@ -101,7 +101,7 @@ extension FailoverStateMachine {
         let reader = try StoreReader.open(path)
         let check = try StoreCheck.run(reader, .full)
         if let finding = check.findings.first(where: { $0.severity == .error }) { throw wrong(finding.message) }
-        let digest = try reader.look { (view) throws(HoldfastError) in
+        let digest = try reader.withSnapshot { (view) throws(HoldfastError) in
             try ReplicaDigest.checkSum(view)
             return try ReplicaDigest(view)
         }

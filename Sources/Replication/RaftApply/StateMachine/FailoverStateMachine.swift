@@ -120,7 +120,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             }
         } catch {
             let isLocal =
-                error.code == .logWentBack && (try? StoreReader.open(path).look { $0.superblock.mode }) == .local
+                error.code == .logWentBack
+                && (try? StoreReader.open(path).withSnapshot { $0.superblock.mode }) == .local
             throw isLocal ? try foreignStore() : error
         }
         guard store.storeID == storeID(of: cluster) else {

@@ -26,7 +26,7 @@ package final class LocalBackend: Backend {
     package var replicated: ReplicaBackend? { nil }
 
     /// As on replicas, a primary that receives its queue has not shown that it serves clients.
-    package var target: (any ControlTarget)? { controller.withLock { $0 }.map { OwnQueues($0, hearsPrimary: false) } }
+    package var target: (any ControlTarget)? { controller.withLock { $0 }.map { LocalQueues($0, hearsPrimary: false) } }
 
     package var failure: HoldfastError? {
         do throws(HoldfastError) { try target?.store.checkUsable() } catch { return error }

@@ -10,7 +10,7 @@ package protocol Cluster: Sendable {
 
     /// The index of the log's last entry.
     func lastIndex() async throws(HoldfastError) -> UInt64
-    func look() async throws(HoldfastError) -> ClusterLook
+    func look() async throws(HoldfastError) -> ClusterProgress
     /// Throws if the log takes no writes.
     func checkWrites() async throws(HoldfastError)
     /// The response of another replica to a `GET`; nil if there is none in time.
@@ -54,7 +54,7 @@ package struct ReplicaBackend: Backend {
     package func create(_ change: () throws -> DeploymentChange) -> Bool { false }
 
     /// The state of all replicas; nil if the log does not answer in time.
-    func look(within milliseconds: Int64) async -> ClusterLook? {
+    func look(within milliseconds: Int64) async -> ClusterProgress? {
         await within(milliseconds) { try? await cluster.look() }
     }
 

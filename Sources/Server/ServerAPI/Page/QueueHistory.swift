@@ -42,7 +42,7 @@ final class QueueHistory: Sendable {
         let earlier = samples.withLock { $0 }.filter { $0.milliseconds < newest.milliseconds }
         let rows = (earlier + [newest]).flatMap { sample in
             sample.queues.map { queue in
-                let members: Members = [
+                let members: JSONFields = [
                     "region": queue.region, "agoMs": newest.milliseconds - sample.milliseconds,
                     "entries": queue.entries, "oldestMs": queue.oldestMilliseconds, "accepted": queue.accepted,
                     "acknowledged": queue.acknowledged,

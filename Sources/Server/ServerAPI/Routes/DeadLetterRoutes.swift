@@ -99,7 +99,7 @@ private struct DeadLetterRequest {
         return try await answer(["dropped": dropped], store)
     }
 
-    private func answer(_ counts: Members, _ store: ReplayStore) async throws -> JSON {
+    private func answer(_ counts: JSONFields, _ store: ReplayStore) async throws -> JSON {
         .object([("region", region.json)] + counts.all + [("dead", try await store.statistics(of: region).dead.json)])
     }
 

@@ -139,7 +139,7 @@ extension NodeAPI {
         _ = try await target.lead(after: try query.number("after"), within: 50_000)
         guard let machine = target.machine else { throw HoldfastError.awaitsConfigure }
         guard let closing = machine.leases.closing else { return Lead(machine).members.json }
-        let more: Members = [
+        let more: JSONFields = [
             "number": closing.number, "kind": closing.isHandover ? "handover" : "failover", "to": closing.successor,
             "stage": "\(closing.stage)", "deadlineMs": closing.deadline,
         ]
@@ -148,9 +148,9 @@ extension NodeAPI {
 
     /// A change of the acting primary, with what the new one lacks.
     fileprivate func response(_ promotion: Promotion) async -> APIResponse {
-        let members: Members = [
+        let members: JSONFields = [
             "epoch": promotion.epoch, "actingPrimary": promotion.promoted, "events": promotion.events,
-            "missing": Members(promotion.missing(try? await plan(.local))), "closedMs": promotion.closedMilliseconds,
+            "missing": JSONFields(promotion.missing(try? await plan(.local))), "closedMs": promotion.closedMilliseconds,
         ]
         return .json(members.json)
     }

@@ -15,18 +15,18 @@ enum OpenAPI {
         let paths = Dictionary(grouping: Route.all, by: \.path).sorted { $0.key < $1.key }.map { path, routes in
             (path, JSON.object(routes.map { ($0.method.lowercased(), operation($0).json) }))
         }
-        let token: Members = ["token": ["type": "http", "scheme": "bearer"] as Members]
+        let token: JSONFields = ["token": ["type": "http", "scheme": "bearer"] as JSONFields]
         let responses = errors.sorted { $0.key < $1.key }.map { ("\($0.key)", response($0.value, .json(.error))) }
-        let document: Members = [
-            "openapi": "3.1.0", "info": ["title": "holdfast-node", "version": version] as Members,
-            "paths": Members(paths),
-            "components": ["securitySchemes": token, "responses": Members(responses)] as Members,
+        let document: JSONFields = [
+            "openapi": "3.1.0", "info": ["title": "holdfast-node", "version": version] as JSONFields,
+            "paths": JSONFields(paths),
+            "components": ["securitySchemes": token, "responses": JSONFields(responses)] as JSONFields,
         ]
         return document.json
     }
 
-    private static func operation(_ route: Route) -> Members {
-        var parameters = (route.parameters ?? []).map { parameter -> Members in
+    private static func operation(_ route: Route) -> JSONFields {
+        var parameters = (route.parameters ?? []).map { parameter -> JSONFields in
             [
                 "name": parameter.name, "in": "query", "description": parameter.help, "required": parameter.isRequired,
                 "schema": (parameter.isRepeatable ? .list(parameter.schema) : parameter.schema).json,
@@ -35,16 +35,16 @@ enum OpenAPI {
         if route.path.hasSuffix("{name}") {
             parameters.append(["name": "name", "in": "path", "required": true, "schema": Schema.text.json])
         }
-        let body = content(route.body).map { ["required": true, "content": $0] as Members }
+        let body = content(route.body).map { ["required": true, "content": $0] as JSONFields }
         // A node without a file of tokens needs none.
-        let security = route.role.map { [["token": [$0.rawValue]], [:]] as [Members] }
+        let security = route.role.map { [["token": [$0.rawValue]], [:]] as [JSONFields] }
         return [
             "summary": route.summary, "parameters": parameters, "requestBody": body, "responses": responses(route),
             "security": security,
         ]
     }
 
-    private static func responses(_ route: Route) -> Members {
+    private static func responses(_ route: Route) -> JSONFields {
         var all = errors.keys.reduce(into: [:]) {
             $0[$1] = JSON.object([("$ref", "#/components/responses/\($1)".json)])
         }
@@ -52,20 +52,20 @@ enum OpenAPI {
         if Route.probes.contains(where: { $0.path == route.path }) {
             all[503] = response("The check has failed.", route.response)
         }
-        return Members(all.sorted { $0.key < $1.key }.map { ("\($0.key)", $0.value) })
+        return JSONFields(all.sorted { $0.key < $1.key }.map { ("\($0.key)", $0.value) })
     }
 
     private static func response(_ description: String, _ body: Route.Content) -> JSON {
-        (["description": description, "content": content(body)] as Members).json
+        (["description": description, "content": content(body)] as JSONFields).json
     }
 
-    private static func content(_ body: Route.Content) -> Members? {
+    private static func content(_ body: Route.Content) -> JSONFields? {
         switch body {
         case .empty: nil
-        case .json(let schema): ["application/json": ["schema": schema.json] as Members]
+        case .json(let schema): ["application/json": ["schema": schema.json] as JSONFields]
         // Version 3.1 cannot describe a sequence of objects. Version 3.2 calls this member `itemSchema`.
-        case .lines(let schema): ["application/json": ["x-itemSchema": schema.json] as Members]
-        case .other(let type): Members([(type, .object([]))])
+        case .lines(let schema): ["application/json": ["x-itemSchema": schema.json] as JSONFields]
+        case .other(let type): JSONFields([(type, .object([]))])
         }
     }
 }

@@ -262,7 +262,7 @@ extension StoreReading {
                 var (entries, bytes, next): ([QueueEntry], Int, UInt64?) = ([], 0, nil)
                 try view.forEachBlock(of: row.number, from: try view.blockStart(of: row.number, at: first)) {
                     (block) throws(HoldfastError) in
-                    guard bytes < view.lookBytes else {
+                    guard bytes < view.readBytes else {
                         next = try block.position()
                         return false
                     }

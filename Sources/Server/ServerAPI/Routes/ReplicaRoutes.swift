@@ -88,6 +88,6 @@ extension ReplicaBackend {
     }
 
     fileprivate func response(_ digest: String, at index: UInt64) -> APIResponse {
-        .json((["member": name, "index": index, "digest": digest] as Members).json)
+        .json((["member": name, "index": index, "digest": digest] as JSONFields).json)
     }
 }

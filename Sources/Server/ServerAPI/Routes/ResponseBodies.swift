@@ -49,5 +49,5 @@ extension QueueStatistics {
 }
 
 extension TotalLimits {
-    var json: JSON { (["entries": entriesMax, "bytes": bytesMax] as Members).json }
+    var json: JSON { (["entries": entriesMax, "bytes": bytesMax] as JSONFields).json }
 }

@@ -5,10 +5,10 @@ internal import TextFormats
 ///
 /// A dictionary literal is an object. A member whose name ends with `?` can be absent or null.
 struct Schema: Sendable, ExpressibleByDictionaryLiteral {
-    private var keywords: Members
+    private var keywords: JSONFields
     private var properties: [(name: String, schema: Schema)] = []
 
-    private init(keywords: Members) { self.keywords = keywords }
+    private init(keywords: JSONFields) { self.keywords = keywords }
 
     init(dictionaryLiteral properties: (String, Schema)...) {
         self.init(keywords: ["type": "object"])
@@ -37,7 +37,7 @@ struct Schema: Sendable, ExpressibleByDictionaryLiteral {
         guard !properties.isEmpty else { return keywords.json }
         let members = properties.map { name, schema -> (String, JSON) in
             guard name.hasSuffix("?") else { return (name, schema.json) }
-            let nullable: Members = ["anyOf": [schema.json, .object([("type", "null".json)])]]
+            let nullable: JSONFields = ["anyOf": [schema.json, .object([("type", "null".json)])]]
             return (String(name.dropLast()), nullable.json)
         }
         let required = properties.map(\.name).filter { !$0.hasSuffix("?") }

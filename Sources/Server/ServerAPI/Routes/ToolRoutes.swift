@@ -32,7 +32,7 @@ extension Route {
                 "lastTransaction?": .count, "freeBytes?": .count, "fileBytes": .count, "openedBy?": .text,
             ])
         ) { api, request in
-            let wanted = try RowExcerpt.Request(Members(json: try JSON(parsing: request.body)) ?? [:])
+            let wanted = try RowExcerpt.Request(JSONFields(json: try JSON(parsing: request.body)) ?? [:])
             let store = try await api.backend.store()
             var excerpt = try await store.read { (view) throws(HoldfastError) in try view.excerpt(wanted) }
             excerpt.fileBytes = try File.openAnnounced(store.path + "/" + DataFile.name).size()

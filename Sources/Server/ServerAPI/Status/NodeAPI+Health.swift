@@ -25,7 +25,7 @@ extension NodeAPI {
     /// Whether the process works; if it does not, a supervisor should restart it.
     func live() -> APIResponse {
         let failure = backend.failure
-        let members: Members = ["live": failure == nil, "member": backend.name, "message": failure.map { "\($0)" }]
+        let members: JSONFields = ["live": failure == nil, "member": backend.name, "message": failure.map { "\($0)" }]
         return .json(members.json, failure == nil ? 200 : 503)
     }
 
@@ -38,7 +38,7 @@ extension NodeAPI {
             last = await within(Self.logMilliseconds) { try? await cluster.lastIndex() }
         }
         let obstacle = await obstacle(last)
-        let members: Members = [
+        let members: JSONFields = [
             "ready": obstacle == nil, "member": backend.name, "appliedIndex": backend.appliedIndex,
             "lastIndex": last.json,
             "reason": obstacle?.reason, "message": obstacle?.message,

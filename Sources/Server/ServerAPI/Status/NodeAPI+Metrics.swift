@@ -125,7 +125,7 @@ extension ReplicaBackend {
     }
 }
 
-extension ClusterLook {
+extension ClusterProgress {
     fileprivate func add(to exposition: inout Exposition) {
         exposition.add(
             "holdfast_leader",

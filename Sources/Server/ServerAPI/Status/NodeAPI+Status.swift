@@ -15,18 +15,18 @@ extension NodeAPI {
         let regions = try await regions(view, await sends(look, view.queues))
         let failure = look == nil ? nil : await replicated?.writeFailure()
         let log = replicated.map(\.cluster.place).map {
-            ["endpoints": $0.endpoints, "prefix": $0.prefix, "writeFailure": failure.json] as Members
+            ["endpoints": $0.endpoints, "prefix": $0.prefix, "writeFailure": failure.json] as JSONFields
         }
         let (lastIndex, leader): (UInt64?, String?) =
             replicated == nil ? (0, backend.name) : (look?.lastIndex, look?.leader)
-        let certificates = server.certificates.sorted { $0.key < $1.key }.map { path, end -> Members in
+        let certificates = server.certificates.sorted { $0.key < $1.key }.map { path, end -> JSONFields in
             ["path": path, "validMs": end * 1000 - System.wallMilliseconds]
         }
         let disk = (try? FileSystem.space(at: backend.path)).map {
-            ["freeBytes": $0.free, "totalBytes": $0.total] as Members
+            ["freeBytes": $0.free, "totalBytes": $0.total] as JSONFields
         }
         let machine = view.machine
-        let members: Members = [
+        let members: JSONFields = [
             "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,
             "leader": leader.json,
             "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary).json,
@@ -46,7 +46,7 @@ extension NodeAPI {
         let (awaited, now) = (wal?.awaited(among: view.queues.map(\.region)) ?? [], backend.time)
         var regions: [JSON] = []
         for queue in view.queues {
-            let database = wal.map { wal -> Members in
+            let database = wal.map { wal -> JSONFields in
                 let isAwaited = awaited.contains(queue.region)
                 return [
                     "isAwaited": isAwaited,
@@ -54,7 +54,7 @@ extension NodeAPI {
                 ]
             }
             let delivery = sends?[queue.region.rawValue]
-            let more: Members = [
+            let more: JSONFields = [
                 "oldestMs": queue.oldestMilliseconds(at: now), "needsResync": queue.needsResync,
                 "pauseReason": queue.pauseReason,
                 "replay": try await store.replaySettings(for: queue.region).members(queue.region),
@@ -67,7 +67,7 @@ extension NodeAPI {
     }
 
     /// The results of the sending node's deliveries, by region; nil if that node cannot be asked.
-    private func sends(_ look: ClusterLook?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
+    private func sends(_ look: ClusterProgress?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
         var answer: JSON?
         if backend.isSending {
             answer = deliveries.json(queues)

@@ -12,7 +12,7 @@ package struct Problem {
 
     init(text: String, advice: String) { (self.text, next, isCommand) = (text, advice, false) }
 
-    package var json: JSON { (["problem": text, "next": next, "isCommand": isCommand] as Members).json }
+    package var json: JSON { (["problem": text, "next": next, "isCommand": isCommand] as JSONFields).json }
 }
 
 extension ClusterStatus {

@@ -19,7 +19,7 @@ package enum StoreReservation {
     ///
     /// - Returns: Whether this process has the locks.
     @discardableResult
-    package static func make(_ path: String, _ patience: Patience) throws(HoldfastError) -> Bool {
+    package static func make(_ path: String, _ patience: LockWait) throws(HoldfastError) -> Bool {
         let data = path + "/" + DataFile.name
         let locks = try system { () throws(SystemError) -> Locks? in
             guard case .held(let directory) = try DirectoryLock.attempt(path, beside: data, patience),

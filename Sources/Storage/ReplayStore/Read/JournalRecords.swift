@@ -11,14 +11,14 @@ package enum JournalRecords {
     /// depend on a commit that the reader does not see, so the tail ends before them.
     ///
     /// - Throws: `damaged` if a record is damaged, a file is missing, or the data file is older than the journal.
-    static func tail(
-        _ note: JournalNote,
+    static func memtable(
+        _ note: JournalMetadata,
         in directory: String,
         besideWriter: Bool
-    ) throws(HoldfastError) -> (tail: Tail, last: UInt64) {
-        var tail = Tail()
+    ) throws(HoldfastError) -> (memtable: Memtable, last: UInt64) {
+        var memtable = Memtable()
         var last = note.record
-        guard let id = note.id else { return (tail, last) }
+        guard let id = note.id else { return (memtable, last) }
         var skipped: UInt64?
         let end: JournalEnd
         do {
@@ -30,13 +30,13 @@ package enum JournalRecords {
             ) { number, _, content in
                 var changes: [RowChange] = []
                 let transaction = try RowChange.read(content.span) { changes.append($0) }
-                let expected = (tail.transaction ?? note.transaction) &+ 1
+                let expected = (memtable.transaction ?? note.transaction) &+ 1
                 guard transaction <= expected else {
                     skipped = expected
                     return
                 }
-                for change in changes { tail.apply(change) }
-                (last, tail.transaction) = (number, transaction)
+                for change in changes { memtable.apply(change) }
+                (last, memtable.transaction) = (number, transaction)
             }
         } catch {
             if case .system(let error)? = error as? JournalError { throw HoldfastError(error) }
@@ -44,14 +44,14 @@ package enum JournalRecords {
             throw .journal("\(error)", in: directory)
         }
         if let skipped {
-            guard !besideWriter else { return (tail, last) }
+            guard !besideWriter else { return (memtable, last) }
             throw .journal("data.mdb is older than the journal, and lacks transaction \(skipped)", in: directory)
         }
         switch end {
-        case .clean: return (tail, last)
+        case .clean: return (memtable, last)
         case .torn:
-            tail.isUnfinished = true
-            return (tail, last)
+            memtable.isUnfinished = true
+            return (memtable, last)
         case .damaged(let damage): throw .journal(damage, in: directory)
         case .gone(let number): throw .journal("record \(number) is missing", in: directory)
         }
@@ -64,7 +64,7 @@ package enum JournalRecords {
     ///
     /// - Returns: The changes, in order, and a description of each part that could not be read.
     package static func salvage(
-        _ note: JournalNote?,
+        _ note: JournalMetadata?,
         after commit: UInt64?,
         in directory: String
     ) -> (changes: [RowChange], losses: [String]) {

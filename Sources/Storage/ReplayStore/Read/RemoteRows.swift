@@ -21,7 +21,9 @@ final class RemoteStore {
         excerpt = try fetch(RowExcerpt.Request(Self.base))
     }
 
-    func look<Value>(_ body: (borrowing StoreView) throws(HoldfastError) -> Value) throws(HoldfastError) -> Value {
+    func withSnapshot<Value>(_ body: (borrowing StoreView) throws(HoldfastError) -> Value) throws(HoldfastError)
+        -> Value
+    {
         var request = RowExcerpt.Request(Self.base)
         // The first round runs on the previous excerpt. Its result is stale, but it shows which rows to ask for.
         for round in 0...RowExcerpt.rangesMax {
@@ -47,7 +49,7 @@ final class RemoteStore {
 
 /// The rows of an excerpt, which record the ranges that a read has used or missed.
 final class ExcerptRows {
-    private static let (firstBytes, pageBytes) = (64 << 10, 2 * StoreView.lookBytesMax)
+    private static let (firstBytes, pageBytes) = (64 << 10, 2 * StoreView.readBytesMax)
     /// Never reaches a caller, because the read is repeated.
     private static let missing = HoldfastError(code: .notFound, message: "The excerpt lacks a row.")
 

@@ -26,7 +26,7 @@ extension StoreReading {
     ) async throws(HoldfastError) {
         try await inSteps(body) { (view, start, step) throws(HoldfastError) in
             try view.deadLetters(of: region, from: start) { (letter) throws(HoldfastError) in
-                guard step.bytes < view.lookBytes else { return step.stop(at: letter.position) }
+                guard step.bytes < view.readBytes else { return step.stop(at: letter.position) }
                 step.bytes += letter.write.rawBytes
                 if selection.matches(letter.position, letter.write) {
                     step.writes.append(KeyedWrite(letter.position, letter.write))
@@ -44,7 +44,7 @@ extension StoreReading {
             let first = try view.blockStart(of: row.number, at: start)
             let head = max(row.headPosition, start)
             try view.forEachBlock(of: row.number, from: first) { (block) throws(HoldfastError) in
-                guard step.bytes < view.lookBytes else { return step.stop(at: try block.position()) }
+                guard step.bytes < view.readBytes else { return step.stop(at: try block.position()) }
                 step.bytes += Int(block.storedBytes)
                 for entry in (try? block.verified().entries(codec)) ?? [] where entry.position >= head {
                     step.writes.append(KeyedWrite(entry.position, entry.write))

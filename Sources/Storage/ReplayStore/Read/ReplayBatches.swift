@@ -58,7 +58,7 @@ public struct ReplayBatch: Sendable {
     /// - Complexity: One transaction with one sync, shared with all calls of the same time.
     @discardableResult
     public func acknowledge() async throws(HoldfastError) -> AcknowledgeReceipt {
-        guard let store else { throw CallCollector.closed }
+        guard let store else { throw GroupCommit.closed }
         try store.checkClaim(region, claim)
         let (region, through, sent, now) = (region, through, sent, now)
         return try await store.transact(isShort: true) { (transaction) throws(HoldfastError) in

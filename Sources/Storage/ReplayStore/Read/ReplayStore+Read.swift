@@ -23,7 +23,7 @@ extension ReplayStore {
     /// The bytes of the data file's pages that hold data, which is about the size of a copy, and of those that are free.
     package func pageBytes() async throws(HoldfastError) -> (live: UInt64, free: UInt64) {
         let free = try await read { (view) throws(HoldfastError) in try view.space().freeBytes }
-        guard let environment = opened.withLock({ $0?.environment }) else { throw CallCollector.closed }
+        guard let environment = opened.withLock({ $0?.environment }) else { throw GroupCommit.closed }
         let used = UInt64(try engine { () throws(LMDBError) in try environment.usedBytes() })
         return (used - min(used, free), free)
     }
@@ -41,7 +41,7 @@ extension ReplayStore {
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) -> Result<Value, HoldfastError> {
         do throws(HoldfastError) {
-            guard let opened = opened.withLock({ $0 }) else { throw CallCollector.closed }
+            guard let opened = opened.withLock({ $0 }) else { throw GroupCommit.closed }
             return .success(try body(try StoreView.open(try rows(opened.environment), isNew: false)))
         } catch {
             return .failure(error.at(path))
@@ -53,13 +53,13 @@ extension ReplayStore {
         while true {
             let lmdb = try Self.beginRead(environment)
             let number = lmdb.number
-            let (databases, known) = catalog.withLock { ($0.databases, $0.tail(above: number)) }
+            let (databases, known) = catalog.withLock { ($0.databases, $0.memtable(above: number)) }
             // After a failed commit, the catalog stays as it is.
-            guard let tail = known ?? (collector.staged.withLock { $0.poison != nil } ? Tail() : nil) else {
+            guard let memtable = known ?? (collector.staged.withLock { $0.poison != nil } ? Memtable() : nil) else {
                 sched_yield()
                 continue
             }
-            return RowSource(.transaction(TransactionRows(lmdb: lmdb, databases: databases)), tail)
+            return RowSource(.transaction(TransactionRows(lmdb: lmdb, databases: databases)), memtable)
         }
     }
 
@@ -350,7 +350,7 @@ package struct LoadedBlocks: Sendable {
 extension StoreView {
     /// The position from which on the queue's blocks are not in the data file yet.
     func firstInTail(_ queue: UInt32) -> UInt64 {
-        let first = tail[.queue(queue)]?.added.first
+        let first = memtable[.queue(queue)]?.added.first
         return first.flatMap { try? Key.number(from: $0.key.span) } ?? .max
     }
 }

@@ -7,21 +7,23 @@ internal import ReplayFormat
 /// Only this type combines the two.
 struct RowSource {
     let stored: StoredRows
-    let tail: Tail
+    let memtable: Memtable
 
-    init(_ stored: StoredRows, _ tail: Tail = Tail()) {
+    init(_ stored: StoredRows, _ memtable: Memtable = Memtable()) {
         self.stored = stored
-        self.tail = tail
+        self.memtable = memtable
     }
 
     /// The tables that exist.
-    var tables: [Table] { tail.isEmpty ? stored.tables : Array(Set(stored.tables).union(tail.tables.map(\.table))) }
+    var tables: [Table] {
+        memtable.isEmpty ? stored.tables : Array(Set(stored.tables).union(memtable.tables.map(\.table)))
+    }
 
-    func has(_ table: Table) -> Bool { tail[table] != nil || stored.has(table) }
+    func has(_ table: Table) -> Bool { memtable[table] != nil || stored.has(table) }
 
     /// A copy of the value of `key`; nil if the key or the table does not exist.
     func value(of key: [UInt8], in table: Table) throws(HoldfastError) -> [UInt8]? {
-        if let pair = tail[table]?.pair(key) { return pair.value }
+        if let pair = memtable[table]?.pair(key) { return pair.value }
         return try stored.value(of: key, in: table)
     }
 
@@ -34,7 +36,7 @@ struct RowSource {
     /// - Throws: `damaged`.
     func verifyAbsence(of key: [UInt8], in table: Table) throws(HoldfastError) {
         // If the key was changed or deleted since the last checkpoint, the data file does not matter.
-        guard tail[table]?.pair(key) == nil else { return }
+        guard memtable[table]?.pair(key) == nil else { return }
         for pair in try stored.neighbours(of: key, in: table) where table.hasRows {
             guard (try? Row.open(pair.value.span, key: pair.key, in: table)) == nil else { continue }
             let isLonger = pair.key.count == key.count + 1 && pair.key.starts(with: key)
@@ -48,7 +50,7 @@ struct RowSource {
 
     /// The pair of `key`, or else the last pair before it; nil if there is none.
     func pair(upTo key: [UInt8], in table: Table) throws(HoldfastError) -> (key: [UInt8], value: [UInt8])? {
-        let changes = tail[table]
+        let changes = memtable[table]
         if let pair = changes?.added.last(upTo: key), let value = pair.value { return (pair.key, value) }
         var found: (key: [UInt8], value: [UInt8])?
         if changes?.isCleared != true {
@@ -73,7 +75,7 @@ struct RowSource {
         readsValues: Bool = true,
         _ body: (_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> Bool
     ) throws(HoldfastError) {
-        guard let changes = tail[table] else {
+        guard let changes = memtable[table] else {
             return try stored.scan(table, from: start, readsValues: readsValues, body)
         }
         var merge = Merge(changes.rows, from: start)
@@ -93,7 +95,7 @@ struct RowSource {
 
     /// The number of pairs in a table, based on the number that the data file states.
     func count(_ table: Table) throws(HoldfastError) -> Int {
-        guard let changes = tail[table] else { return try stored.count(table) }
+        guard let changes = memtable[table] else { return try stored.count(table) }
         var count = changes.isCleared ? 0 : try stored.count(table)
         count -= changes.front.count
         for _ in changes.added { count += 1 }

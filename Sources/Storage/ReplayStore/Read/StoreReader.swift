@@ -25,7 +25,7 @@ package final class StoreReader {
         case pages(PageFile)
         /// One commit, the later changes from the journal, and the place in the reader table that keeps the commit's
         /// pages.
-        case commit(PageFile, Meta, Tail, ReaderPlace)
+        case commit(PageFile, Meta, Memtable, ReaderPlace)
         case remote(RemoteStore)
     }
 
@@ -60,7 +60,7 @@ package final class StoreReader {
         self.isLocked = isLocked
         self.clock = clock
         let codec = codec
-        try look { (view) throws(HoldfastError) in try view.loadDictionaries(into: codec) }
+        try withSnapshot { (view) throws(HoldfastError) in try view.loadDictionaries(into: codec) }
     }
 
     /// Opens the store at `path`.
@@ -126,12 +126,12 @@ package final class StoreReader {
         let place = try engine { () throws(LMDBError) in
             try ReaderPlace(path, readersMax: StoreLimits.readerPlaces)
         }
-        let end = clock() + lookMilliseconds
+        let end = clock() + readMilliseconds
         let isLate = { clock() >= end }
-        let (meta, tail) = try newest(data, isComplete: isComplete, isLate: isLate) { place.hold($0.transaction) }
+        let (meta, memtable) = try newest(data, isComplete: isComplete, isLate: isLate) { place.hold($0.transaction) }
         // Check every page, because a damaged page can hide rows, and a copy would lack them without any sign.
         try DataFile.verify(data, meta, .trees)
-        return try StoreReader(path, .commit(data, meta, tail, place), nil, isComplete: isComplete)
+        return try StoreReader(path, .commit(data, meta, memtable, place), nil, isComplete: isComplete)
     }
 
     /// The newest commit, and the later changes from the journal.
@@ -144,7 +144,7 @@ package final class StoreReader {
         isLocked: Bool = false,
         isLate: () -> Bool,
         _ hold: (Meta) -> Void = { _ in }
-    ) throws(HoldfastError) -> (Meta, Tail) {
+    ) throws(HoldfastError) -> (Meta, Memtable) {
         while true {
             let meta = try pages { () throws(PageError) in try data.newestMeta() }
             hold(meta)
@@ -153,14 +153,14 @@ package final class StoreReader {
                 guard !isLate() else { throw tooFast }
                 continue
             }
-            let tail = Result { () throws(HoldfastError) in
+            let memtable = Result { () throws(HoldfastError) in
                 let snapshot = try pages { () throws(PageError) in try PageSnapshot(data, meta) }
-                return try StoreView.open(snapshot, with: nil, isComplete: isComplete, isLocked: isLocked).tail
+                return try StoreView.open(snapshot, with: nil, isComplete: isComplete, isLocked: isLocked).memtable
             }
-            if let tail = try? tail.get(), !tail.isUnfinished { return (meta, tail) }
+            if let memtable = try? memtable.get(), !memtable.isUnfinished { return (meta, memtable) }
             // After a checkpoint, the journal's records are overwritten, so read again if there is a newer commit.
             let now = try pages { () throws(PageError) in try data.newestMeta() }
-            if now.transaction == meta.transaction { return (meta, try tail.get()) }
+            if now.transaction == meta.transaction { return (meta, try memtable.get()) }
             guard !isLate() else { throw tooFast }
         }
     }
@@ -227,46 +227,48 @@ package final class StoreReader {
 
     /// Reads the store as of the last commit.
     ///
-    /// Beside a writer `body` can run several times, with a lower ``StoreView/lookBytes`` each time. Only its last
+    /// Beside a writer `body` can run several times, with a lower ``StoreView/readBytes`` each time. Only its last
     /// result counts, so it must have no other effect.
-    package func look<Value>(
+    package func withSnapshot<Value>(
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
         do throws(HoldfastError) {
             switch source {
-            case .commit(let file, let meta, let tail, _):
+            case .commit(let file, let meta, let memtable, _):
                 let snapshot = try pages { () throws(PageError) in try PageSnapshot(file, meta) }
-                return try body(try StoreView.open(snapshot, with: tail, isComplete: isComplete))
-            case .pages(let file): return try look(file, body)
-            case .remote(let store): return try store.look(body)
+                return try body(try StoreView.open(snapshot, with: memtable, isComplete: isComplete))
+            case .pages(let file): return try withSnapshot(file, body)
+            case .remote(let store): return try store.withSnapshot(body)
             }
         } catch {
             throw error.at(path)
         }
     }
 
-    private func look<Value>(
+    private func withSnapshot<Value>(
         _ file: PageFile,
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
-        let (clock, end) = (clock, clock() + Self.lookMilliseconds)
+        let (clock, end) = (clock, clock() + Self.readMilliseconds)
         let isLate = { clock() >= end }
-        var lookBytes = StoreView.lookBytesMax
+        var readBytes = StoreView.readBytesMax
         while true {
-            let (meta, tail) = try Self.newest(file, isComplete: isComplete, isLocked: isLocked, isLate: isLate)
+            let (meta, memtable) = try Self.newest(file, isComplete: isComplete, isLocked: isLocked, isLate: isLate)
             let result = Result { () throws(HoldfastError) in
                 let snapshot = try pages { () throws(PageError) in try PageSnapshot(file, meta) }
-                return try body(try StoreView.open(snapshot, with: tail, isComplete: isComplete, lookBytes: lookBytes))
+                return try body(
+                    try StoreView.open(snapshot, with: memtable, isComplete: isComplete, readBytes: readBytes)
+                )
             }
             // Apparent damage may also be a page that a writer has overwritten during the read.
             if try pages({ () throws(PageError) in try file.isCurrent(meta) }) { return try result.get() }
-            lookBytes = max(1, lookBytes / 2)
+            readBytes = max(1, readBytes / 2)
             guard !isLate() else { throw Self.tooFast }
         }
     }
 
     /// How long a read is repeated, in milliseconds.
-    private static let lookMilliseconds: Int64 = 10_000
+    private static let readMilliseconds: Int64 = 10_000
 
     /// The size of the data file in bytes.
     package func fileSize() throws(HoldfastError) -> Int64 {

@@ -11,7 +11,7 @@ package struct StoreView: RowReader, ~Copyable {
     package let superblock: Superblock
     package var storeID: StoreID { superblock.store }
     /// The bytes of rows after which a read should end, if it can be split into several.
-    package let lookBytes: Int
+    package let readBytes: Int
     /// Whether the view knows every table; false if it knows only those that the writer had opened before.
     let knowsTables: Bool
 
@@ -22,10 +22,10 @@ package struct StoreView: RowReader, ~Copyable {
     /// `isLocked`: Whether this program keeps every writer out of the store.
     static func open(
         _ snapshot: PageSnapshot,
-        with tail: Tail?,
+        with memtable: Memtable?,
         isComplete: Bool = true,
         isLocked: Bool = false,
-        lookBytes: Int = lookBytesMax
+        readBytes: Int = readBytesMax
     ) throws(HoldfastError) -> StoreView {
         var trees: [Table: TreeRecord] = [:]
         var unknown: String?
@@ -34,18 +34,18 @@ package struct StoreView: RowReader, ~Copyable {
             if let table = Table(name: name) { trees[table] = tree } else { unknown = unknown ?? name }
         }
         let stored = StoredRows.pages(PageRows(snapshot: snapshot, trees: trees))
-        func open(_ tail: Tail) throws(HoldfastError) -> StoreView {
-            try self.open(RowSource(stored, tail), unknown, isComplete: isComplete, lookBytes: lookBytes)
+        func open(_ memtable: Memtable) throws(HoldfastError) -> StoreView {
+            try self.open(RowSource(stored, memtable), unknown, isComplete: isComplete, readBytes: readBytes)
         }
-        if let tail { return try open(tail) }
-        let view = try open(Tail())
+        if let memtable { return try open(memtable) }
+        let view = try open(Memtable())
         guard let note = view.superblock.journal, note.id != nil else { return view }
         let directory = FileSystem.parent(of: snapshot.file.file.path)
         let hasWriter = try system { () throws(SystemError) in
             guard !isLocked else { return false }
             return try DirectoryLock.user(of: directory) != nil
         }
-        return try open(try JournalRecords.tail(note, in: directory, besideWriter: hasWriter).tail)
+        return try open(try JournalRecords.memtable(note, in: directory, besideWriter: hasWriter).memtable)
     }
 
     /// Opens a view of the store in the pages of its data file, with all changes from its journal.
@@ -54,7 +54,7 @@ package struct StoreView: RowReader, ~Copyable {
     }
 
     /// The changes since the last checkpoint.
-    var tail: Tail { source.tail }
+    var memtable: Memtable { source.memtable }
 
     /// The position at which the block with an entry at `position` begins; `position` itself if there is none before it.
     ///
@@ -73,7 +73,7 @@ package struct StoreView: RowReader, ~Copyable {
         if case .transaction = source.stored { true } else { false }
     }
 
-    package static let lookBytesMax = 1 << 20
+    package static let readBytesMax = 1 << 20
 
     /// Opens a view of the store in the rows of `source`.
     ///
@@ -84,7 +84,7 @@ package struct StoreView: RowReader, ~Copyable {
         _ unknown: String? = nil,
         isNew: Bool = true,
         isComplete: Bool = true,
-        lookBytes: Int = lookBytesMax
+        readBytes: Int = readBytesMax
     ) throws(HoldfastError) -> StoreView {
         if isNew { try checkFormat(source, isComplete) }
         if let unknown {
@@ -95,7 +95,7 @@ package struct StoreView: RowReader, ~Copyable {
             ).because(.pages)
         }
         let superblock = try readSuperblock(source)
-        return StoreView(source: source, superblock: superblock, lookBytes: lookBytes, knowsTables: isNew)
+        return StoreView(source: source, superblock: superblock, readBytes: readBytes, knowsTables: isNew)
     }
 
     /// Refuses a newer format, before anything else is read that may have changed with it.
@@ -238,8 +238,8 @@ package struct StoreView: RowReader, ~Copyable {
     ///
     /// If their row is damaged there are none: a store can be opened without them, and 'holdfast check' reports the
     /// row.
-    package func keptChanges() -> KeptChanges {
-        var kept = KeptChanges()
+    package func retainedChanges() -> RetainedChanges {
+        var kept = RetainedChanges()
         try? scan(.superblock) { (key, value) throws(HoldfastError) in
             if let fields = try? Row.open(value, key: key, in: .superblock) {
                 _ = try? kept.merge(row: key, fields.span)
@@ -253,7 +253,7 @@ package struct StoreView: RowReader, ~Copyable {
     package func longHistory() throws(HoldfastError) -> [(number: UInt64, event: FailoverEvent)] {
         let last = try history()
         let first = last.first?.number ?? .max
-        return keptChanges().changes.filter { $0.number < first }.map { ($0.number, $0.event) } + last
+        return retainedChanges().changes.filter { $0.number < first }.map { ($0.number, $0.event) } + last
     }
 
     /// The last events with their numbers, oldest first, as many as the configuration keeps.
@@ -308,7 +308,7 @@ package struct StoreView: RowReader, ~Copyable {
     }
 
     /// The number of the last transaction, as far as the journal and its row say it; 0 for a store without a journal.
-    package var lastTransaction: UInt64 { source.tail.transaction ?? superblock.journal?.transaction ?? 0 }
+    package var lastTransaction: UInt64 { source.memtable.transaction ?? superblock.journal?.transaction ?? 0 }
 
     /// The free space in the data file, and the last transaction of the store.
     package struct Space: Sendable, Hashable {

@@ -26,7 +26,7 @@ extension StoreView {
     {
         guard position < row.nextPosition else { return (.neverQueued, nil) }
         if try self.row(Key.number(position), in: .dead(row.number)) != nil { return (.deadLetter, nil) }
-        let log = keptChanges().departures[row.number] ?? DepartureLog()
+        let log = retainedChanges().departures[row.number] ?? DepartureLog()
         let logged = log.reason(at: position).map(WriteFate.init)
         let rows = try lostRows(at: position, of: region, row)
         // A range that a limit has dropped also spans the gaps in it, so the rows of those come first.
@@ -47,7 +47,7 @@ extension StoreView {
 
     /// The fate of a write that is neither queued nor a dead letter.
     package func fate(of identity: WriteIdentity, _ row: RegionRow) throws(HoldfastError) -> WriteFate {
-        let log = keptChanges().departures[row.number] ?? DepartureLog()
+        let log = retainedChanges().departures[row.number] ?? DepartureLog()
         let logged = log.reason(of: identity).map(WriteFate.init)
         if let logged, logged != .uncertain { return logged }
         let seen = try seen(identity.origin, in: row)

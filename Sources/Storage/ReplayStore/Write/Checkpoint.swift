@@ -26,7 +26,7 @@ struct Checkpoint: ~Copyable {
     ///
     /// `last`: The number of the last checkpoint.
     static func write(
-        _ tail: Tail,
+        _ memtable: Memtable,
         after last: UInt64,
         _ databases: [Table: Database],
         _ environment: Environment
@@ -39,7 +39,7 @@ struct Checkpoint: ~Copyable {
                 throw .dropped(error)
             }
             guard checkpoint.lmdb.number == last + 1 else { throw .foreignWriter }
-            do throws(LMDBError) { try checkpoint.write(tail) } catch { throw .dropped(HoldfastError(error)) }
+            do throws(LMDBError) { try checkpoint.write(memtable) } catch { throw .dropped(HoldfastError(error)) }
             do throws(LMDBError) { return try checkpoint.commit() } catch { throw .commit(error) }
         }
     }
@@ -56,11 +56,13 @@ struct Checkpoint: ~Copyable {
     }
 
     /// Writes the rows that have changed.
-    private mutating func write(_ tail: Tail) throws(LMDBError) {
-        for (table, changes) in tail.tables.sorted(by: { $0.table.name < $1.table.name }) { try write(changes, table) }
+    private mutating func write(_ memtable: Memtable) throws(LMDBError) {
+        for (table, changes) in memtable.tables.sorted(by: { $0.table.name < $1.table.name }) {
+            try write(changes, table)
+        }
     }
 
-    private mutating func write(_ changes: Tail.Changes, _ table: Table) throws(LMDBError) {
+    private mutating func write(_ changes: Memtable.Changes, _ table: Table) throws(LMDBError) {
         let database = try database(table)
         if changes.isCleared { try lmdb.empty(database) }
         for key in changes.front { try lmdb.deleteFirst(key, in: database) }
@@ -125,7 +127,7 @@ final class RunningCheckpoint: Sendable {
     ///
     /// `last`: The number of the last checkpoint.
     init(
-        _ tail: Tail,
+        _ memtable: Memtable,
         through record: UInt64,
         after last: UInt64,
         _ databases: [Table: Database],
@@ -135,7 +137,7 @@ final class RunningCheckpoint: Sendable {
         // The thread must not close the environment, since the store may be open again when the thread ends.
         try startThread(name: "holdfast-save") { [result, end, unowned environment] in
             let outcome = Result { () throws(Checkpoint.Failure) in
-                _ = try Checkpoint.write(tail, after: last, databases, environment)
+                _ = try Checkpoint.write(memtable, after: last, databases, environment)
             }
             result.withLock { $0 = outcome }
             end.signal()

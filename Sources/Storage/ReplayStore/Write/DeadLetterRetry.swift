@@ -3,7 +3,7 @@ import ReplayFormat
 internal import Zstd
 
 /// The dead letters of a selection that one transaction handles, in the order of their positions.
-struct ChosenLetters {
+struct DeadLetterBatch {
     /// The most dead letters in one transaction.
     fileprivate static let countMax = 16_384
     /// A transaction takes no more dead letters once it has this many raw bytes.
@@ -21,8 +21,8 @@ extension RowReader where Self: ~Copyable {
         below end: UInt64,
         of region: RegionID,
         queue: UInt32
-    ) throws(HoldfastError) -> ChosenLetters {
-        var chosen = ChosenLetters()
+    ) throws(HoldfastError) -> DeadLetterBatch {
+        var chosen = DeadLetterBatch()
         var bytes = 0
         try scan(.dead(queue)) { (key, value) throws(HoldfastError) in
             let (position, row) = try format("A dead letter of region '\(region)'") { () throws(FormatError) in
@@ -30,7 +30,7 @@ extension RowReader where Self: ~Copyable {
             }
             guard position < end else { return false }
             guard selection.matches(position, row.entry.write) else { return true }
-            chosen.isLast = chosen.rows.count < ChosenLetters.countMax && bytes < ChosenLetters.bytesMax
+            chosen.isLast = chosen.rows.count < DeadLetterBatch.countMax && bytes < DeadLetterBatch.bytesMax
             if chosen.isLast { chosen.rows.append((position, row)) }
             bytes += row.entry.write.rawBytes
             return chosen.isLast
@@ -48,7 +48,7 @@ struct DeadLetterRetry: Sendable {
     let isLast: Bool
 
     init(
-        _ chosen: ChosenLetters,
+        _ chosen: DeadLetterBatch,
         _ queue: UInt32,
         _ codec: FrameCodec,
         level: Int,

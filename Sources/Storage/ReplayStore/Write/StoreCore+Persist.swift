@@ -41,7 +41,7 @@ extension StoreCore {
             throw PersistFailure(error: space.place.foreignWriter, isOutcomeUnknown: true)
         }
         if !inDataFile {
-            if isReplicated, tail.size <= Self.replicaBytesMax { return keep() }
+            if isReplicated, memtable.size <= Self.replicaBytesMax { return keep() }
             if try record(onlyRemoves: onlyRemoves) { return }
         }
         if running != nil {
@@ -141,19 +141,19 @@ extension StoreCore {
     /// All of the journal's changes are in memory too. The next transactions create a new journal.
     func replaceJournal() throws(PersistFailure) {
         options.logger.warning("Files of the journal were removed or replaced, so its changes go to the data file")
-        space.makeRoomToRemove(pending: tail.size)
+        space.makeRoomToRemove(pending: memtable.size)
         try checkpoint(keepsJournal: false)
     }
 
     /// Whether the data file lacks some changes, or names a journal.
-    var isAhead: Bool { !tail.isEmpty || superblock.journal?.id != nil }
+    var isAhead: Bool { !memtable.isEmpty || superblock.journal?.id != nil }
 
     /// Writes everything to the data file, so that it alone is the complete store; false if this fails.
     ///
     /// After a failure the journal keeps its records, and the next opening writes them to the data file.
     func end() -> Bool {
         guard isAhead else { return true }
-        space.makeRoomToRemove(pending: tail.size)
+        space.makeRoomToRemove(pending: memtable.size)
         do throws(PersistFailure) {
             try finishCheckpoint(waits: true)
             do throws(HoldfastError) { try mergeAll() } catch { throw PersistFailure(error: error) }
@@ -169,17 +169,17 @@ extension StoreCore {
     }
 
     /// Notes in the superblock which journal has the changes after the running transaction.
-    private func noteJournal(_ id: JournalNote.ID?) {
+    private func noteJournal(_ id: JournalMetadata.ID?) {
         for row in journalRows(id, after: lastTransaction + 1) { change(row) }
     }
 
     /// The rows of the superblock for a checkpoint of all changes up to `transaction`.
     ///
     /// `id`: The journal that gets the later changes; nil if there is none.
-    private func journalRows(_ id: JournalNote.ID?, after transaction: UInt64) -> [RowChange] {
+    private func journalRows(_ id: JournalMetadata.ID?, after transaction: UInt64) -> [RowChange] {
         guard id != nil || superblock.journal != nil else { return [] }
         let before = superblock.journal?.id
-        superblock.journal = JournalNote(id: id, record: journal.last, transaction: transaction)
+        superblock.journal = JournalMetadata(id: id, record: journal.last, transaction: transaction)
         return superblock.encoded().filter { $0.0 == .journal || $0.0 == .format && id != before }.map { name, fields in
             let key = Key.text(name.rawValue)
             return RowChange(.put, .superblock, key: key, value: Row.seal(fields, key: key, in: .superblock))
@@ -189,7 +189,7 @@ extension StoreCore {
     private func writeCheckpoint() throws(PersistFailure) {
         let last = stored.number
         do throws(Checkpoint.Failure) {
-            let databases = try Checkpoint.write(tail, after: last, stored.databases, environment)
+            let databases = try Checkpoint.write(memtable, after: last, stored.databases, environment)
             do throws(LMDBError) { try stored.renew(databases) } catch { throw .commit(error) }
         } catch {
             let failure = failure(error, after: last)
@@ -213,14 +213,14 @@ extension StoreCore {
     // MARK: Beside other transactions
 
     /// Whether it is time for a checkpoint beside the next transactions, and possible.
-    var isCheckpointDue: Bool { running == nil && journal.needsCheckpoint && tail.tables.allSatisfy(fitsBeside) }
+    var isCheckpointDue: Bool { running == nil && journal.needsCheckpoint && memtable.tables.allSatisfy(fitsBeside) }
 
     /// Whether a checkpoint beside transactions can write the changes of a table.
     ///
     /// Readers would not know a new table before the checkpoint has ended. And if a damaged key in the data file is
     /// greater than those of new blocks, the checkpoint puts these before it, but until then they are behind it. In both
     /// cases a transaction makes the checkpoint, when the journal is full.
-    private func fitsBeside(_ table: Table, _ changes: Tail.Changes) -> Bool {
+    private func fitsBeside(_ table: Table, _ changes: Memtable.Changes) -> Bool {
         guard stored.databases[table] != nil else { return false }
         guard let first = changes.added.first else { return true }
         do throws(LMDBError) {
@@ -232,7 +232,7 @@ extension StoreCore {
 
     /// Starts a checkpoint of all changes so far beside the next transactions.
     func startCheckpoint() {
-        var changes = tail
+        var changes = memtable
         for row in journalRows(journal.id, after: lastTransaction) { changes.apply(row) }
         // During a copy, LMDB must not overwrite the pages of the present commit.
         _ = copies.isCopying()

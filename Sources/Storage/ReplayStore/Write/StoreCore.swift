@@ -13,20 +13,20 @@ package import Zstd
 package final class StoreCore {
     let environment: Environment
     /// Reserves disk space for writes.
-    let space: SpaceKeeper
+    let space: SpaceAllocator
     let options: StoreOptions
     package let codec: FrameCodec
     var superblock: Superblock
     /// The rows as of the last checkpoint.
     let stored: TransactionRows
     /// All changes since the last checkpoint.
-    private(set) var tail = Tail()
+    private(set) var memtable = Memtable()
     /// The checkpoint that is being written beside the transactions; nil if there is none.
     var running: RunningCheckpoint?
     /// Whether the small blocks since the last checkpoint were merged, so that the next one can start.
     var hasMerged = false
     /// The changes that the running checkpoint does not have; nil if there is none.
-    private var later: Tail?
+    private var later: Memtable?
     /// The changes of the running transaction.
     private(set) var recent: [RowChange] = []
     /// The journal, which takes small transactions.
@@ -52,7 +52,7 @@ package final class StoreCore {
     var historyCount: UInt64 = 0
     /// The latest changes of the acting primary, of regions' states and of the configuration, which are kept longer
     /// than the history.
-    var changesKept = KeptChanges()
+    var changesKept = RetainedChanges()
     /// The error for appends that need room while the disk is full; otherwise nil.
     var spaceRefusal: HoldfastError?
     /// Whether the last process closed the store.
@@ -101,11 +101,11 @@ package final class StoreCore {
         self.journal = StoreJournal(in: directory, isReplica: isReplica, options: options)
         self.copies = CopyWatch(directory, environment)
         let pageSize = try engine { () throws(LMDBError) in try environment.pageSize() }
-        self.space = SpaceKeeper(dataFile, environment, pageSize: pageSize, options: options)
+        self.space = SpaceAllocator(dataFile, environment, pageSize: pageSize, options: options)
     }
 
     /// The store's rows with all changes, including those of the running transaction.
-    var rows: RowSource { RowSource(.transaction(stored), tail) }
+    var rows: RowSource { RowSource(.transaction(stored), memtable) }
 
     /// Whether only a replicated log changes the store.
     ///
@@ -127,7 +127,7 @@ package final class StoreCore {
         failover?.ended(committed: committed)
         guard committed, !recent.isEmpty else { return }
         catalog.withLock {
-            $0.add(recent, to: (tail, later))
+            $0.add(recent, to: (memtable, later))
             $0.epoch = epoch
         }
     }
@@ -137,7 +137,7 @@ package final class StoreCore {
         var present = StoreCatalog(
             databases: stored.databases,
             checkpoint: stored.number,
-            tail: tail,
+            memtable: memtable,
             store: superblock.store
         )
         present.epoch = epoch
@@ -146,7 +146,7 @@ package final class StoreCore {
 
     /// Drops the changes of a failed transaction, and reads the rows again.
     func reload() throws(HoldfastError) {
-        (tail, later) = catalog.withLock { $0.present }
+        (memtable, later) = catalog.withLock { $0.present }
         beginTransaction()
         queues = [:]
         try read(try StoreView.open(rows))
@@ -159,9 +159,9 @@ package final class StoreCore {
     /// Adds a change to the running transaction.
     func change(_ change: RowChange) {
         note(change)
-        var tail = exchange(&self.tail, with: Tail())
-        tail.apply(change)
-        self.tail = tail
+        var memtable = exchange(&self.memtable, with: Memtable())
+        memtable.apply(change)
+        self.memtable = memtable
         if running != nil { applyLater(change) }
     }
 
@@ -169,9 +169,9 @@ package final class StoreCore {
     func deleteAppended(_ keys: [[UInt8]], in table: Table) {
         precondition(running == nil, "a running checkpoint has some of the pairs")
         for key in keys { note(RowChange(.delete, table, key: key)) }
-        var tail = exchange(&self.tail, with: Tail())
-        tail.deleteAppended(keys, in: table)
-        self.tail = tail
+        var memtable = exchange(&self.memtable, with: Memtable())
+        memtable.deleteAppended(keys, in: table)
+        self.memtable = memtable
     }
 
     private func applyLater(_ change: RowChange) {
@@ -182,9 +182,9 @@ package final class StoreCore {
 
     /// Replaces the value of a pair that was put since the last checkpoint; false if there is none.
     func replace(_ value: [UInt8], key: [UInt8], in table: Table) -> Bool {
-        var tail = exchange(&self.tail, with: Tail())
-        let isReplaced = tail.replace(value, key: key, in: table)
-        self.tail = tail
+        var memtable = exchange(&self.memtable, with: Memtable())
+        let isReplaced = memtable.replace(value, key: key, in: table)
+        self.memtable = memtable
         if isReplaced {
             let change = RowChange(.put, table, key: key, value: value)
             note(change)
@@ -210,7 +210,7 @@ package final class StoreCore {
     /// Notes that the running transaction has committed without a checkpoint.
     func keep() {
         lastTransaction += 1
-        tail.transaction = lastTransaction
+        memtable.transaction = lastTransaction
         later?.transaction = lastTransaction
     }
 
@@ -218,7 +218,7 @@ package final class StoreCore {
     func settle() {
         forgetSmallBlocks()
         lastTransaction += 1
-        tail = Tail()
+        memtable = Memtable()
         // The data file has these changes, so `ended` must not add them to the catalog.
         recent = []
         publish()
@@ -227,13 +227,13 @@ package final class StoreCore {
     /// Notes that a checkpoint of all changes so far is being written beside the next transactions.
     func beginLater() {
         forgetSmallBlocks()
-        later = Tail()
-        catalog.withLock { $0.beginLater(tail) }
+        later = Memtable()
+        catalog.withLock { $0.beginLater(memtable) }
     }
 
     /// Notes that the running checkpoint has ended, so the data file has its changes.
     func settleLater() {
-        tail = exchange(&later, with: nil) ?? Tail()
+        memtable = exchange(&later, with: nil) ?? Memtable()
         catalog.withLock { $0.settleLater() }
     }
 
@@ -271,12 +271,12 @@ package final class StoreCore {
         // Read no other row before the journal, which can have a newer value for a damaged one.
         var view = try StoreView.open(rows, unknown)
         if let note = view.superblock.journal, note.id != nil {
-            (tail, journal.last) = try JournalRecords.tail(note, in: journal.directory, besideWriter: false)
+            (memtable, journal.last) = try JournalRecords.memtable(note, in: journal.directory, besideWriter: false)
             view = try StoreView.open(rows, unknown)
         }
         try view.verifyRowsAreNewest()
         try read(view)
-        lastTransaction = max(stored.number, superblock.journal?.transaction ?? 0, tail.transaction ?? 0)
+        lastTransaction = max(stored.number, superblock.journal?.transaction ?? 0, memtable.transaction ?? 0)
     }
 
     /// Opens all tables of the store.
@@ -315,7 +315,7 @@ package final class StoreCore {
         superblock = view.superblock
         for (region, row) in try view.regionRows() { queues[region] = QueueState(region, row) }
         (nextEvent, historyCount) = try view.historyState()
-        changesKept = view.keptChanges()
+        changesKept = view.retainedChanges()
         let epoch = try view.controllerRow(Key.controller(ControllerRows.Name.epoch.rawValue))
         self.epoch =
             try epoch.map { fields throws(HoldfastError) in
@@ -333,8 +333,8 @@ package struct StoreCatalog: Sendable {
     /// The number of the last checkpoint.
     private(set) var checkpoint: UInt64 = 0
     /// The changes since the last checkpoint, and those since the running one began, without those in `recent`.
-    private var tail: Tail
-    private var later: Tail?
+    private var memtable: Memtable
+    private var later: Memtable?
     /// The latest changes, which are added to the others when another thread reads.
     ///
     /// The next change copies a tail that a reader shares. If every transaction changed the shared tail, this copy
@@ -344,10 +344,10 @@ package struct StoreCatalog: Sendable {
     /// The fencing epoch.
     var epoch: UInt64 = 0
 
-    init(databases: [Table: Database] = [:], checkpoint: UInt64 = 0, tail: Tail = Tail(), store: StoreID) {
+    init(databases: [Table: Database] = [:], checkpoint: UInt64 = 0, memtable: Memtable = Memtable(), store: StoreID) {
         self.databases = databases
         self.checkpoint = checkpoint
-        self.tail = tail
+        self.memtable = memtable
         self.store = store
     }
 
@@ -357,49 +357,49 @@ package struct StoreCatalog: Sendable {
     /// Adds the changes of a transaction.
     ///
     /// `present`: ``present`` with these changes.
-    mutating func add(_ changes: [RowChange], to present: @autoclosure () -> (Tail, Tail?)) {
+    mutating func add(_ changes: [RowChange], to present: @autoclosure () -> (Memtable, Memtable?)) {
         if recent.count < Self.recentMax {
             recent += changes
         } else {
             recent.removeAll(keepingCapacity: true)
-            (tail, later) = present()
+            (memtable, later) = present()
         }
     }
 
     /// All changes since the last checkpoint, and those since the running one began.
-    var present: (tail: Tail, later: Tail?) {
+    var present: (memtable: Memtable, later: Memtable?) {
         mutating get {
             for change in recent {
-                tail.apply(change)
+                memtable.apply(change)
                 later?.apply(change)
             }
             recent.removeAll(keepingCapacity: true)
-            return (tail, later)
+            return (memtable, later)
         }
     }
 
     /// The changes that the data file's commit `number` does not have; nil if a read must begin again.
     ///
     /// A read begins again if its commit is older than the last checkpoint, or has a new table that ``databases`` lacks.
-    mutating func tail(above number: UInt64) -> Tail? {
-        let (tail, later) = present
-        if number == checkpoint { return tail }
+    mutating func memtable(above number: UInt64) -> Memtable? {
+        let (memtable, later) = present
+        if number == checkpoint { return memtable }
         guard number > checkpoint else { return nil }
         // The commit is a checkpoint that has just been written: beside the transactions, or by one of them.
         if let later { return later }
-        return tail.tables.allSatisfy { databases[$0.table] != nil } ? Tail() : nil
+        return memtable.tables.allSatisfy { databases[$0.table] != nil } ? Memtable() : nil
     }
 
     /// Notes that a checkpoint of all changes so far, which are in `tail`, is being written beside the next
     /// transactions.
-    mutating func beginLater(_ tail: Tail) {
+    mutating func beginLater(_ memtable: Memtable) {
         recent.removeAll(keepingCapacity: true)
-        (self.tail, later) = (tail, Tail())
+        (self.memtable, later) = (memtable, Memtable())
     }
 
     /// Notes that the running checkpoint has ended.
     mutating func settleLater() {
-        (tail, later) = (present.later ?? Tail(), nil)
+        (memtable, later) = (present.later ?? Memtable(), nil)
         checkpoint += 1
     }
 

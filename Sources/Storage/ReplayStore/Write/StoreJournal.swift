@@ -35,9 +35,9 @@ struct StoreJournal: ~Copyable {
     }
 
     /// The journal's identity; nil if there are no files.
-    var id: JournalNote.ID? {
+    var id: JournalMetadata.ID? {
         switch journal {
-        case .some(let journal): JournalNote.ID(high: journal.id.high, low: journal.id.low)
+        case .some(let journal): JournalMetadata.ID(high: journal.id.high, low: journal.id.low)
         case nil: nil
         }
     }

@@ -20,7 +20,7 @@ extension StoreTransaction {
             try learnBlocks(of: queue)
             for positions in queue.waiting.blocks.places(of: writes.open) where !writes.isDone {
                 guard positions.upperBound >= queue.row.headPosition else { continue }
-                if let block = try block(at: positions.lowerBound, of: queue) { look(at: block, for: &writes, queue) }
+                if let block = try block(at: positions.lowerBound, of: queue) { search(at: block, for: &writes, queue) }
             }
         }
         guard queue.row.counters.dead > 0 else {
@@ -38,7 +38,7 @@ extension StoreTransaction {
     private func follow(_ writes: inout RepeatedWrites, in queue: QueueState) throws(HoldfastError) {
         var position = max(queue.waiting.expected, queue.row.headPosition)
         while !writes.isDone, position < queue.row.nextPosition, let block = try block(at: position, of: queue),
-            look(at: block, for: &writes, queue)
+            search(at: block, for: &writes, queue)
         {
             position = block.positions.upperBound + 1
         }
@@ -46,7 +46,7 @@ extension StoreTransaction {
 
     /// Compares the writes with a block, and returns whether it has one of them.
     @discardableResult
-    private func look(at block: WaitingWrites.Block, for writes: inout RepeatedWrites, _ queue: QueueState) -> Bool {
+    private func search(at block: WaitingWrites.Block, for writes: inout RepeatedWrites, _ queue: QueueState) -> Bool {
         guard let last = writes.compare(with: block, from: queue.row.headPosition) else { return false }
         queue.waiting.expected = last + 1
         return true
@@ -94,11 +94,11 @@ extension StoreTransaction {
                 break
             }
         }
-        try look(around: start, for: &writes, queue)
+        try search(around: start, for: &writes, queue)
     }
 
     /// Searches a few blocks before and after a position, since calls at the same time can be queued out of order.
-    private func look(
+    private func search(
         around position: UInt64,
         for writes: inout RepeatedWrites,
         _ queue: QueueState
@@ -106,11 +106,11 @@ extension StoreTransaction {
         var (first, next) = (position, position)
         for _ in 0..<Self.neighboursMax where !writes.isDone {
             if first > queue.row.headPosition, let block = try block(at: first - 1, of: queue) {
-                look(at: block, for: &writes, queue)
+                search(at: block, for: &writes, queue)
                 first = block.positions.lowerBound
             }
             if next < queue.row.nextPosition, let block = try block(at: next, of: queue) {
-                look(at: block, for: &writes, queue)
+                search(at: block, for: &writes, queue)
                 next = block.positions.upperBound + 1
             }
         }

@@ -82,7 +82,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Otherwise the next checkpoint would put new blocks before it. They would seem to follow missing ones.
     private mutating func correctLastKey(_ wrong: [UInt8], of queue: QueueState) throws(HoldfastError) {
         let table = Table.queue(queue.row.number)
-        guard !core.isReplicated, core.tail[table]?.pair(wrong) == nil,
+        guard !core.isReplicated, core.memtable[table]?.pair(wrong) == nil,
             let bytes = try core.stored.value(of: wrong, in: table),
             let block = try? VerifiedBlock(bytes, store: storeID, queue: queue.row.number, firstPosition: nil)
         else { return }
@@ -105,7 +105,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Throws if the data file assigns pages of other values to this pair: to replace or remove it would free those
     /// pages.
     private func hasPair(_ key: [UInt8], in table: Table) throws(HoldfastError) -> Bool {
-        if let pair = core.tail[table]?.pair(key) { return pair.value != nil }
+        if let pair = core.memtable[table]?.pair(key) { return pair.value != nil }
         do throws(LMDBError) {
             return try core.stored.hasOwnPair(key, in: table)
         } catch {
@@ -181,7 +181,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     mutating func deleteMisnamed(_ position: UInt64, of queue: UInt32) throws(HoldfastError) {
         let (key, table) = (Key.number(position), Table.queue(queue))
         try verifyPages()
-        guard core.tail.deletesByPlace(key, in: table) else {
+        guard core.memtable.deletesByPlace(key, in: table) else {
             let error = HoldfastError(
                 code: .damaged,
                 message:
@@ -192,7 +192,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
             throw failed(error)
         }
         do throws(LMDBError) {
-            try core.stored.verifyPair(behind: core.tail[table]?.front ?? [], in: table)
+            try core.stored.verifyPair(behind: core.memtable[table]?.front ?? [], in: table)
         } catch {
             throw refusal(failed(error), of: position, in: table)
         }

@@ -3,17 +3,17 @@ internal import Logging
 internal import Platform
 private import RegionFailover
 
-/// Runs the work that callers have added to a ``CallCollector``, one transaction after the other.
+/// Runs the work that callers have added to a ``GroupCommit``, one transaction after the other.
 ///
 /// It runs on the writer thread, or on that of a caller.
 ///
-/// It is `@unchecked`, since the compiler cannot know that ``CallCollector/transactor`` has the only reference to it,
+/// It is `@unchecked`, since the compiler cannot know that ``GroupCommit/transactor`` has the only reference to it,
 /// behind a lock.
 final class Transactor: @unchecked Sendable {
     /// The results of a transaction.
     private struct Ended {
         var refusals: [HoldfastError?] = []
-        var outcomes: [CallCollector.Outcome] = []
+        var outcomes: [GroupCommit.Outcome] = []
         /// How long the commit took; nil if nothing changed.
         var commitNanoseconds: UInt64?
     }
@@ -24,7 +24,7 @@ final class Transactor: @unchecked Sendable {
         var isOutcomeUnknown = false
     }
 
-    private let collector: CallCollector
+    private let collector: GroupCommit
     private let core: StoreCore
     private let metrics = StoreMetrics()
     /// How many callers have got an answer since the last transaction began; they usually call again at once.
@@ -34,13 +34,13 @@ final class Transactor: @unchecked Sendable {
     /// How long a commit takes while nothing else slows the disk down; nil before the first one.
     private var usualNanoseconds: UInt64?
 
-    init(_ collector: CallCollector, _ core: StoreCore) {
+    init(_ collector: GroupCommit, _ core: StoreCore) {
         self.collector = collector
         self.core = core
     }
 
     /// Runs transactions on this thread until the store is closed.
-    static func run(_ collector: CallCollector, _ core: StoreCore) {
+    static func run(_ collector: GroupCommit, _ core: StoreCore) {
         let transactor = Transactor(collector, core)
         collector.transactor.withLock { $0 = transactor }
         while let work = collector.take() { collector.perform(work) }
@@ -62,13 +62,13 @@ final class Transactor: @unchecked Sendable {
 
     private var canBeLed: Bool {
         guard usualNanoseconds ?? 0 < Self.ledNanosecondsMax else { return false }
-        return core.isReplicated ? core.tail.size < StoreCore.replicaBytesMax / 2 : core.journal.hasRoom
+        return core.isReplicated ? core.memtable.size < StoreCore.replicaBytesMax / 2 : core.journal.hasRoom
     }
 
     // MARK: Transactions
 
     /// Runs work that was waiting together.
-    func perform(_ work: CallCollector.Work) -> Next {
+    func perform(_ work: GroupCommit.Work) -> Next {
         told = 0
         runAll(work)
         // Work that only removes merges no blocks, since this would take more space at first.
@@ -79,7 +79,7 @@ final class Transactor: @unchecked Sendable {
     }
 
     /// Runs the work in one transaction, unless the disk is full.
-    private func runAll(_ work: CallCollector.Work) {
+    private func runAll(_ work: GroupCommit.Work) {
         if let poison = collector.staged.withLock({ $0.poison }) { return refuse(work, poison) }
         guard core.space.watch.isUnchanged() || findFiles(for: work) else { return }
         guard finishCheckpoint(waits: false, work) else { return }
@@ -96,37 +96,37 @@ final class Transactor: @unchecked Sendable {
         core.journal.makeWay()
         _ = core.copies.giveWay()
         let removing = work.controls.filter(\.puts.isEmpty)
-        if !removing.isEmpty { run(CallCollector.Work(controls: removing + [Self.checkpoint])) }
-        if core.space.mayHaveFreed || !core.tail.isEmpty || core.journal.isInTheWay {
+        if !removing.isEmpty { run(GroupCommit.Work(controls: removing + [Self.checkpoint])) }
+        if core.space.mayHaveFreed || !core.memtable.isEmpty || core.journal.isInTheWay {
             // Run another checkpoint. LMDB can reuse a removed page only one transaction later, and pending changes
             // need less space than was reserved for them.
-            run(CallCollector.Work(controls: [Self.checkpoint]))
+            run(GroupCommit.Work(controls: [Self.checkpoint]))
             core.space.mayHaveFreed = false
         }
         for control in adding {
-            switch core.space.makeRoom(for: [], [control], pending: core.tail.size) {
+            switch core.space.makeRoom(for: [], [control], pending: core.memtable.size) {
             case .none(let error):
                 collector.spaceRefusal.withLock { $0 = error }
                 control.end(error)
-            case .reserved, .tight: run(CallCollector.Work(controls: [control]))
+            case .reserved, .tight: run(GroupCommit.Work(controls: [control]))
             }
         }
         for (call, waiting) in zip(work.appends.calls, work.appends.waiting) {
-            var append = CallCollector.Appends()
+            var append = GroupCommit.Appends()
             append.add(call, waiting)
             // Run the call even without disk space: it gets this error only if it needs room.
-            if case .none(let error) = core.space.makeRoom(for: [call], [], pending: core.tail.size) {
+            if case .none(let error) = core.space.makeRoom(for: [call], [], pending: core.memtable.size) {
                 core.spaceRefusal = error
             }
             collector.spaceRefusal.withLock { $0 = core.spaceRefusal }
-            run(CallCollector.Work(appends: append))
+            run(GroupCommit.Work(appends: append))
             core.spaceRefusal = nil
         }
     }
 
     /// Reserves disk space for all of the work; false if there is not enough.
-    private func makeRoom(for work: CallCollector.Work, _ adding: [CallCollector.Control]) -> Bool {
-        guard case .reserved = core.space.makeRoom(for: work.appends.calls, adding, pending: core.tail.size) else {
+    private func makeRoom(for work: GroupCommit.Work, _ adding: [GroupCommit.Control]) -> Bool {
+        guard case .reserved = core.space.makeRoom(for: work.appends.calls, adding, pending: core.memtable.size) else {
             return false
         }
         collector.spaceRefusal.withLock { $0 = nil }
@@ -137,7 +137,7 @@ final class Transactor: @unchecked Sendable {
     /// failure.
     ///
     /// `waits`: Whether to wait until it has ended.
-    private func finishCheckpoint(waits: Bool, _ work: CallCollector.Work) -> Bool {
+    private func finishCheckpoint(waits: Bool, _ work: GroupCommit.Work) -> Bool {
         do throws(StoreCore.PersistFailure) {
             try core.finishCheckpoint(waits: waits)
             return true
@@ -150,7 +150,7 @@ final class Transactor: @unchecked Sendable {
     /// Searches for the store's files; false if the work was refused because some have left their places.
     ///
     /// A lost file of the journal does no harm: everything then goes to the data file.
-    private func findFiles(for work: CallCollector.Work) -> Bool {
+    private func findFiles(for work: GroupCommit.Work) -> Bool {
         if let gone = core.space.place.gone {
             refuse(work, gone)
             return false
@@ -166,7 +166,7 @@ final class Transactor: @unchecked Sendable {
     }
 
     /// Work that changes nothing and causes a checkpoint.
-    private static let checkpoint = CallCollector.Control(
+    private static let checkpoint = GroupCommit.Control(
         isCheckpoint: true,
         run: { transaction in
             transaction.core.superblockChanged = true
@@ -179,18 +179,18 @@ final class Transactor: @unchecked Sendable {
     /// Runs one transaction.
     ///
     /// `isRepeated`: Whether it has failed before a checkpoint.
-    private func run(_ work: CallCollector.Work, isRepeated: Bool = false) {
+    private func run(_ work: GroupCommit.Work, isRepeated: Bool = false) {
         if let poison = collector.staged.withLock({ $0.poison }) { return refuse(work, poison) }
-        if work.onlyRemoves, !core.space.makeRoomToRemove(pending: core.tail.size) {
+        if work.onlyRemoves, !core.space.makeRoomToRemove(pending: core.memtable.size) {
             guard finishCheckpoint(waits: true, work) else { return }
-            core.space.makeRoomToRemove(pending: core.tail.size)
+            core.space.makeRoomToRemove(pending: core.memtable.size)
         }
         let started = System.monotonicNanoseconds
         var ended = Ended()
         if let failure = attempt(work, &ended) {
             if core.needsCheckpoint, !failure.isOutcomeUnknown, !isRepeated {
                 reload()
-                run(CallCollector.Work(controls: [Self.checkpoint]))
+                run(GroupCommit.Work(controls: [Self.checkpoint]))
                 return run(work, isRepeated: true)
             }
             // The transaction failed, or its outcome is unknown: every caller in it gets the error.
@@ -214,7 +214,7 @@ final class Transactor: @unchecked Sendable {
     ///
     /// On return without a failure everything is on the disk. A replica may write it with a later commit, since its log
     /// has it.
-    private func attempt(_ work: CallCollector.Work, _ ended: inout Ended) -> Failure? {
+    private func attempt(_ work: GroupCommit.Work, _ ended: inout Ended) -> Failure? {
         do throws(HoldfastError) {
             var transaction = StoreTransaction(core)
             for control in work.controls {
@@ -261,7 +261,7 @@ final class Transactor: @unchecked Sendable {
     private static func outcome(
         of call: AppendCall,
         _ transaction: inout StoreTransaction
-    ) throws(HoldfastError) -> CallCollector.Outcome {
+    ) throws(HoldfastError) -> GroupCommit.Outcome {
         let before = transaction.core.changes
         do throws(HoldfastError) {
             return .queued(try transaction.append(call))
@@ -275,7 +275,7 @@ final class Transactor: @unchecked Sendable {
 
     // MARK: Answers
 
-    private func tell(_ work: CallCollector.Work, _ ended: Ended) {
+    private func tell(_ work: GroupCommit.Work, _ ended: Ended) {
         let queues = core.touchedQueues
         for queue in queues {
             let tally = queue.tally
@@ -291,14 +291,14 @@ final class Transactor: @unchecked Sendable {
             if !work.appends.calls[index].waits || !error.isWantOfRoom { metrics.refusedCall() }
         }
         if work.appends.count == 1 {
-            work.appends.waiting[0].wake(with: CallCollector.Answer(outcome: ended.outcomes[0]))
+            work.appends.waiting[0].wake(with: GroupCommit.Answer(outcome: ended.outcomes[0]))
         } else {
             Answers(work.appends.waiting, ended.outcomes).tell()
         }
         told += work.controls.count + work.appends.count
     }
 
-    private func refuse(_ work: CallCollector.Work, _ error: HoldfastError) {
+    private func refuse(_ work: GroupCommit.Work, _ error: HoldfastError) {
         for control in work.controls { control.end(error) }
         Answers(work.appends.waiting, work.appends.waiting.map { _ in .refused(error) }).tell()
     }

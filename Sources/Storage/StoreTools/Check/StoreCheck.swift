@@ -77,7 +77,7 @@ package enum StoreCheck {
     package static func run(_ reader: StoreReader, _ level: Level) throws(HoldfastError) -> Report {
         var report: Report
         do throws(HoldfastError) {
-            report = try reader.look { (view) throws(HoldfastError) in
+            report = try reader.withSnapshot { (view) throws(HoldfastError) in
                 var checker = Checker(level: level, codec: reader.codec)
                 try checker.check(view)
                 return checker.report
@@ -87,7 +87,7 @@ package enum StoreCheck {
             report = unreadable(error)
         }
         if level == .deep {
-            let rows = try? reader.look { (view) throws(HoldfastError) in try view.regionRows() }
+            let rows = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
             let queues = Dictionary((rows ?? []).map { ($0.1.number, $0.0) }) { first, _ in first }
             report.findings += try PageFindings.of(reader.path + "/" + reader.file, queues)
         }

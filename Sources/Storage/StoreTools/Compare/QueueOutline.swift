@@ -21,12 +21,12 @@ final class QueueOutline {
 
     /// Reads a region's queue once; returns nil if the store does not have the region.
     init?(_ reader: StoreReader, _ region: RegionID) throws(HoldfastError) {
-        guard let row = try reader.look({ (view) throws(HoldfastError) in try view.regionRow(region) }) else {
+        guard let row = try reader.withSnapshot({ (view) throws(HoldfastError) in try view.regionRow(region) }) else {
             return nil
         }
         (self.row, self.reader) = (row, reader)
-        seen = try reader.look { (view) throws(HoldfastError) in try view.acceptedIdentities(of: row.number) }
-        (blocks, index) = try reader.look { (view) throws(HoldfastError) in
+        seen = try reader.withSnapshot { (view) throws(HoldfastError) in try view.acceptedIdentities(of: row.number) }
+        (blocks, index) = try reader.withSnapshot { (view) throws(HoldfastError) in
             var (blocks, index) = ([ClosedRange<UInt64>](), IdentityIndex())
             try view.forEachBlock(of: row.number) { (stored) throws(HoldfastError) in
                 let (header, entries) = try format("Region '\(region)', a block") { () throws(FormatError) in
@@ -104,14 +104,14 @@ final class QueueOutline {
         // Start one block earlier, because a search also returns to the block before.
         let start = max(0, number - 1)
         let (queue, position) = (row.number, start == 0 ? 0 : blocks[start].lowerBound)
-        let found = try reader.look { (view) throws(HoldfastError) in
+        let found = try reader.withSnapshot { (view) throws(HoldfastError) in
             var (found, bytes) = ([VerifiedBlock](), 0)
             try view.forEachBlock(of: queue, from: position) { (stored) throws(HoldfastError) in
                 found.append(
                     try format("A block of queue \(queue)") { () throws(FormatError) in try stored.verified() }
                 )
                 bytes += stored.bytes.count
-                return found.count < 2 || found.count < 64 && bytes < view.lookBytes
+                return found.count < 2 || found.count < 64 && bytes < view.readBytes
             }
             return found
         }

@@ -45,7 +45,7 @@ package enum StoreDiff {
     /// The regions that at least one of the stores has, in order.
     package static func regions(_ first: StoreReader, _ second: StoreReader) throws(HoldfastError) -> [RegionID] {
         let read = { (view: borrowing StoreView) throws(HoldfastError) in try view.regionRows().map(\.0) }
-        return Set(try first.look(read) + second.look(read)).sorted()
+        return Set(try first.withSnapshot(read) + second.withSnapshot(read)).sorted()
     }
 
     /// Calls `body` with each difference between the writes of a region, as soon as it is found.
@@ -180,7 +180,7 @@ extension StoreDiff {
                 history: try view.history().map(\.event)
             )
         }
-        let (here, there) = (try first.look(read), try second.look(read))
+        let (here, there) = (try first.withSnapshot(read), try second.withSnapshot(read))
         guard here.digest.whole != there.digest.whole else { return [] }
         var states: [State] = []
         for region in here.digest.regions {

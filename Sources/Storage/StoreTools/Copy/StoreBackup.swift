@@ -55,7 +55,7 @@ package enum StoreBackup {
 extension StoreReader {
     /// Throws if the store is a backup, which must not be changed.
     package func checkNoBackup() throws(HoldfastError) {
-        try look { (view) throws(HoldfastError) in
+        try withSnapshot { (view) throws(HoldfastError) in
             guard view.superblock.backedUp == nil else { throw try view.backupRefusal().at(path) }
         }
     }

@@ -143,7 +143,7 @@ package final class StoreBuilder {
     /// Adds the superblock, and the changes that are kept longer than the history.
     ///
     /// On return, everything is on the disk, and can be verified before ``complete()``.
-    package func finish(_ superblock: Superblock, _ kept: KeptChanges) throws(HoldfastError) {
+    package func finish(_ superblock: Superblock, _ kept: RetainedChanges) throws(HoldfastError) {
         for table in [Table.superblock, .regions, .controller, .history, .lost, .dictionaries, .raft] {
             try make(table)
         }

@@ -114,7 +114,7 @@ package enum StoreCompact {
         let before = try reader.fileSize()
         let builder = try StoreBuilder(destination, file: file)
         let codec = reader.codec
-        let (rewritten, superblock, carried) = try reader.look { (view) throws(HoldfastError) in
+        let (rewritten, superblock, carried) = try reader.withSnapshot { (view) throws(HoldfastError) in
             var rewrite = StoreRewrite(rewriting: rewriting, codec: codec)
             let superblock = try rewrite.copy(view, to: builder)
             return (rewrite.report, superblock, try CarriedRows(view, withLog: rewriting.keepsLog))
@@ -124,7 +124,7 @@ package enum StoreCompact {
         if case .restored(let restoration) = rewriting.purpose {
             let written = try StoreReader.open(destination, file: file, isComplete: false)
             try builder.replace(
-                try written.look { (view) throws(HoldfastError) in try restoration.rows(replacing: view) }
+                try written.withSnapshot { (view) throws(HoldfastError) in try restoration.rows(replacing: view) }
             )
         }
         try builder.complete()
@@ -149,7 +149,7 @@ package enum StoreCompact {
         if let finding = check.findings.first(where: { $0.severity == .error }) {
             throw refused("a check found an error", finding.message).at(path)
         }
-        let (found, rows) = try written.look { (view) throws(HoldfastError) in
+        let (found, rows) = try written.withSnapshot { (view) throws(HoldfastError) in
             var found = view.superblock
             found.isIncomplete = superblock.isIncomplete
             return (found, try CarriedRows(view))

@@ -109,7 +109,7 @@ struct StoreRewrite {
         }
         StoreProgress.note(.copy, total, of: total)
         let superblock = try superblock(of: view)
-        try builder.finish(superblock, view.keptChanges())
+        try builder.finish(superblock, view.retainedChanges())
         return superblock
     }
 

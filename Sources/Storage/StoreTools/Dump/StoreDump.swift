@@ -52,7 +52,7 @@ extension StoreReader {
     ///
     /// `withRows`: Whether to read and verify the rows of the other tables.
     package func dumpHeader(withRows: Bool = true) throws(HoldfastError) -> DumpHeader {
-        try look { (view) throws(HoldfastError) in
+        try withSnapshot { (view) throws(HoldfastError) in
             var header = DumpHeader(store: view.superblock.store, created: view.superblock.created)
             for table in view.tables where withRows && table.hasRows {
                 try view.readAll(table) { (key, value) throws(FormatError) in

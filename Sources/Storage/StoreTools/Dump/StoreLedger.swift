@@ -31,7 +31,7 @@ extension StoreReader {
     }
 
     private func ledgerItems(from start: [UInt8], _ prefix: [UInt8]) throws(HoldfastError) -> [LedgerItem] {
-        try look { (view) throws(HoldfastError) in
+        try withSnapshot { (view) throws(HoldfastError) in
             var items: [LedgerItem] = []
             var bytes = 0
             try view.scan(.lost, from: start) { (key, value) throws(HoldfastError) in
@@ -41,7 +41,7 @@ extension StoreReader {
                 }
                 items.append(LedgerItem(key: key, row: row))
                 bytes += value.count
-                return bytes < view.lookBytes
+                return bytes < view.readBytes
             }
             return items
         }

@@ -15,7 +15,7 @@ package final class StoreLoader {
     /// The last position in the dump, for each region.
     private var ends: [RegionID: UInt64] = [:]
     private var superblockRows: [Superblock.Name: [UInt8]] = [:]
-    private var kept = KeptChanges()
+    private var kept = RetainedChanges()
     private var regionRows: [RegionID: RegionRow] = [:]
     /// The rows that the completed store must have.
     private var carried = CarriedRows()

@@ -9,7 +9,7 @@ internal import Zstd
 struct Recovery {
     let file: PageFile
     let rows: SalvagedRows
-    private let knowledge: StoreRecover.Knowledge
+    private let knowledge: StoreRecover.Overrides
     /// Whether all rows are from the newest commit, and none from older ones.
     let isTrusted: Bool
     let now: Timestamp
@@ -19,7 +19,7 @@ struct Recovery {
     /// their number.
     let unnamed: [(number: UInt32, region: RegionID)]
 
-    init(_ file: PageFile, _ rows: SalvagedRows, _ knowledge: StoreRecover.Knowledge, isTrusted: Bool, now: Timestamp) {
+    init(_ file: PageFile, _ rows: SalvagedRows, _ knowledge: StoreRecover.Overrides, isTrusted: Bool, now: Timestamp) {
         self.file = file
         self.rows = rows
         self.knowledge = knowledge

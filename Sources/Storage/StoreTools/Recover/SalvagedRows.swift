@@ -19,7 +19,7 @@ struct SalvagedRows {
 
     private(set) var superblock: [Superblock.Name: [UInt8]] = [:]
     /// The changes that are kept longer than the history.
-    private(set) var kept = KeptChanges()
+    private(set) var kept = RetainedChanges()
     private(set) var regions: [RegionID: RegionRow] = [:]
     private(set) var blocks: [UInt32: [BlockPlace]] = [:]
     private(set) var lost: [[UInt8]: (place: LostKey, row: LostRow)] = [:]

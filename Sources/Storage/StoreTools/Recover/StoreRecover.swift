@@ -32,7 +32,7 @@ package enum StoreRecover {
     }
 
     /// Information from the operator that the damaged rows lack.
-    package struct Knowledge: Sendable, Hashable {
+    package struct Overrides: Sendable, Hashable {
         /// The region to make primary, if the controller's rows cannot be read.
         package var local: RegionID?
         /// The greatest epoch ever used; needed if no row has an epoch.
@@ -89,7 +89,7 @@ package enum StoreRecover {
     package static func run(
         _ path: String,
         to destination: String,
-        knowing knowledge: Knowledge = Knowledge(),
+        knowing knowledge: Overrides = Overrides(),
         now: Timestamp
     ) throws(HoldfastError) -> Report {
         let data: File
@@ -117,7 +117,7 @@ package enum StoreRecover {
         }
         let meta = source.meta ?? (try? file.newestMeta())
         let journal = JournalRecords.salvage(
-            rows.superblock[.journal].flatMap { try? JournalNote(decoding: $0.span) },
+            rows.superblock[.journal].flatMap { try? JournalMetadata(decoding: $0.span) },
             after: meta?.transaction,
             in: path
         )
@@ -148,7 +148,7 @@ package enum StoreRecover {
         // Rows that this program does not know, or leaves out, are not counted as missing, so compare the digests.
         if report.isComplete, let meta = source.meta, let before = digest(file, meta) {
             let written = try StoreReader.open(destination)
-            let after = try written.look { (view) throws(HoldfastError) in try StoreDigest(view) }
+            let after = try written.withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
             report.isDifferent = before.whole != after.whole
         }
         return report

@@ -94,7 +94,7 @@ struct StoredController: Sendable {
 extension StoredController {
     /// Reads the store at `path`, as of its last commit.
     init(storeAt path: String) throws(HoldfastError) {
-        self = try StoreReader.open(path).look { (view) throws(HoldfastError) in
+        self = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
             let rows = try view.regionRows()
             let machine = try MachineRows.load(rows.map(\.0), rows: try view.machineRows())
             let history = try view.history()

@@ -56,7 +56,7 @@ public struct QueueContents: Sendable, Hashable {
     public static func read(storeAt path: String) throws(HoldfastError) -> [RegionID: QueueContents] {
         let reader = try StoreReader.open(path)
         let codec = reader.codec
-        var all: [RegionID: QueueContents] = try reader.look { (view) throws(HoldfastError) in
+        var all: [RegionID: QueueContents] = try reader.withSnapshot { (view) throws(HoldfastError) in
             var all: [RegionID: QueueContents] = [:]
             for (region, row) in try view.regionRows() {
                 var contents = QueueContents(

@@ -27,7 +27,7 @@ struct TypedTime: Sendable, Hashable {
     /// Parses `text`; throws a `ValidationError` that says what to write instead.
     init(_ text: String) throws {
         self.text = text
-        if let length = LengthOfTime(argument: text) {
+        if let length = DurationArgument(argument: text) {
             meaning = .distance(Int64(clamping: length.milliseconds))
         } else if let number = Int64(text) {
             if let date = Self.dateWithoutDashes(text) {
@@ -64,7 +64,7 @@ struct TypedTime: Sendable, Hashable {
     /// Prints on standard error how an option was understood.
     func explain(_ option: String, as time: Timestamp) {
         guard !isPlain else { return }
-        talk("holdfast: \(option) \(printable(shellQuoted(text))) means \(timeText(time)).")
+        errorOutput("holdfast: \(option) \(printable(shellQuoted(text))) means \(timeText(time)).")
     }
 }
 

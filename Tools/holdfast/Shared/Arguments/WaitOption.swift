@@ -14,7 +14,7 @@ struct WaitOption: ParsableArguments {
             valueName: "duration"
         )
     )
-    var wait: LengthOfTime?
+    var wait: DurationArgument?
 
     /// The value of `--wait`, global because some verbs lock the store in code without access to the option.
     private static let given = Atomic<UInt64>(5000)
@@ -29,14 +29,14 @@ struct WaitOption: ParsableArguments {
     /// How long to wait for another process that has `store` open.
     ///
     /// After a while a message on standard error names that process.
-    static func patience(with store: String) -> Patience {
-        Patience(milliseconds: UInt64(milliseconds)) {
+    static func patience(with store: String) -> LockWait {
+        LockWait(milliseconds: UInt64(milliseconds)) {
             guard HoldfastTool.takesText else { return }
             let user = try? DirectoryLock.user(of: store)
             let who =
                 user.map { "its LOCK was last written by \(Advice.owner($0))" }
                 ?? "other processes read it and keep writers out"
-            talk("holdfast: waiting for the store '\(printable(store))', which is in use: \(printable(who)).")
+            errorOutput("holdfast: waiting for the store '\(printable(store))', which is in use: \(printable(who)).")
         }
     }
 

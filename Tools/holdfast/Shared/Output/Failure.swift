@@ -181,15 +181,15 @@ extension HoldfastTool {
 
     private static func tell(_ failure: Failure) {
         if wantsJSON {
-            talk(failure.line)
+            errorOutput(failure.line)
         } else {
             let width = File.standardError.terminalSize.flatMap { $0.columns > 0 ? $0.columns : nil }
             let text = "holdfast: \(printable(failure.message, keepingLines: true))"
-            talk(
+            errorOutput(
                 text.split(separator: "\n", omittingEmptySubsequences: false).flatMap { wrapped(String($0), to: width) }
                     .joined(separator: "\n")
             )
-            if let next = failure.next { talk("  \(printable(next))") }
+            if let next = failure.next { errorOutput("  \(printable(next))") }
         }
     }
 }

@@ -180,7 +180,7 @@ extension Format {
                 fits ? [line] : ["Nothing was changed. To apply this plan, run:", "  " + printable(next)]
             )
         } else if HoldfastTool.takesText {
-            talk("holdfast: \(line)")
+            errorOutput("holdfast: \(line)")
         }
     }
 }

@@ -111,7 +111,7 @@ final class Output {
     }
 }
 
-func talk(_ text: String) {
+func errorOutput(_ text: String) {
     PassProgress.erase()
     // An error here cannot be reported anywhere.
     try? File.standardError.write(Array((text + "\n").utf8))

@@ -76,7 +76,7 @@ final class ListPrinter {
         case .jsonl, .csv: break
         case .json: try output.line(count == 0 ? "[]" : "]")
         case .table:
-            if count == 0 { talk(empty) } else { try measure() }
+            if count == 0 { errorOutput(empty) } else { try measure() }
             let hidden = columns.indices.filter { !shown.contains($0) }.map { columns[$0].title }
             let more = hidden.isEmpty ? [] : ["Not shown at this width: \(hidden.text). --format csv has all columns."]
             for note in notes + more {

@@ -28,7 +28,7 @@ struct ClosedStore {
             return
         }
         if let staleness = place.updateFiles(within: 5000) {
-            talk("holdfast: '\(printable(given))' may lack writes: \(staleness.reason)")
+            errorOutput("holdfast: '\(printable(given))' may lack writes: \(staleness.reason)")
         }
         self.init(try StoreReader.open(place.store, by: .transaction))
     }

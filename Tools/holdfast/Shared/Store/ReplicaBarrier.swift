@@ -29,7 +29,9 @@ extension StorePath {
     func waitForReplica(milliseconds: Int64 = 5000) -> Staleness? {
         guard let staleness = StoreLocation(given).updateFiles(within: milliseconds) else { return nil }
         let text = "The result may lack writes that were acknowledged: \(staleness.reason)"
-        talk(HoldfastTool.takesText ? "holdfast: \(printable(text))" : JSON.object([("warning", text.json)]).line)
+        errorOutput(
+            HoldfastTool.takesText ? "holdfast: \(printable(text))" : JSON.object([("warning", text.json)]).line
+        )
         return staleness
     }
 

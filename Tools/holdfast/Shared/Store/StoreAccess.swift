@@ -32,7 +32,7 @@ final class StoreAccess: StoreReading {
     private var present: any Control { control.withLock { $0 } }
 
     /// Whether this process has the store open, so that others must wait.
-    var isOwn: Bool { present is OwnControl }
+    var isOwn: Bool { present is LocalControl }
     /// Whether the requests go to a control socket, whose service can be an earlier release.
     var usesSocket: Bool { present is ServiceControl }
     var now: Timestamp { present.now }
@@ -56,7 +56,7 @@ final class StoreAccess: StoreReading {
 
     /// Executes a command as the controller's call for it does; `more` are other members of its request.
     @discardableResult
-    func execute(_ command: FailoverCommand, _ more: Members = [:]) async throws(HoldfastError) -> FailoverOutcome {
+    func execute(_ command: FailoverCommand, _ more: JSONFields = [:]) async throws(HoldfastError) -> FailoverOutcome {
         guard var request = ControlMessage(command) else { preconditionFailure("no verb gives the command \(command)") }
         request.members.all += more.all
         return try FailoverOutcome(try await answer(request))
@@ -75,7 +75,7 @@ final class StoreAccess: StoreReading {
     ) async throws(HoldfastError) -> ReplayStore.Head {
         // While another client drains the queue, the service answers without entries. It waits first, so that this
         // client does not ask in a tight loop.
-        let members: Members = [
+        let members: JSONFields = [
             "region": region, "from": position, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
             "waitMs": interrupts || isOwn || entriesMax == 0 || position != nil ? 0 : 100,
         ]
@@ -127,7 +127,7 @@ final class StoreAccess: StoreReading {
                 continue
             }
             do throws(HoldfastError) {
-                return OwnControl(try await RegionFailoverController.open(at: place.store, options: .tool))
+                return LocalControl(try await RegionFailoverController.open(at: place.store, options: .tool))
             } catch {
                 guard error.code == .inUse, mayWait else { throw error }
             }
@@ -145,7 +145,7 @@ final class StoreAccess: StoreReading {
 /// Prints why a change of the lead waits.
 @Sendable private func tell(_ progress: ControlMessage) {
     guard HoldfastTool.takesText, let text = try? progress.members.required("text", String.self) else { return }
-    talk("holdfast: waiting: \(printable(text))")
+    errorOutput("holdfast: waiting: \(printable(text))")
 }
 
 /// Runs `body` on a queue: the few threads that run tasks must not be blocked.
@@ -157,22 +157,22 @@ private func onQueue<Value: Sendable>(
 }
 
 /// A store that this process has opened.
-private struct OwnControl: Control {
+private struct LocalControl: Control {
     private let controller: RegionFailoverController
     private let session: ControlSession
 
     init(_ controller: RegionFailoverController) {
         self.controller = controller
-        session = ControlSession(by: "the tool") { OwnQueues(controller) }
+        session = ControlSession(by: "the tool") { LocalQueues(controller) }
     }
 
     var now: Timestamp { controller.now }
-    var codec: FrameCodec { OwnQueues(controller).store.codec }
+    var codec: FrameCodec { LocalQueues(controller).store.codec }
 
     func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
-        try await OwnQueues(controller).read(body)
+        try await LocalQueues(controller).read(body)
     }
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
@@ -216,7 +216,7 @@ private struct ServiceControl: Control {
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
         if client.isReplica { _ = try await answer(ControlMessage("look")) }
-        return try StoreReader.open(StoreLocation(path).store).look(body)
+        return try StoreReader.open(StoreLocation(path).store).withSnapshot(body)
     }
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
@@ -259,7 +259,7 @@ private struct RemoteControl: Control {
     func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
-        try await onQueue(queue) { () throws(HoldfastError) in try node.openReader().look(body) }.get()
+        try await onQueue(queue) { () throws(HoldfastError) in try node.openReader().withSnapshot(body) }.get()
     }
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {

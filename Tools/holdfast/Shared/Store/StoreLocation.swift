@@ -48,7 +48,7 @@ struct StoreLocation: Sendable {
     func sendErrors() -> [RegionID: String] {
         let health = try? connect(within: 500)?.ask(ControlMessage("health"), within: 500)
         var errors: [RegionID: String] = [:]
-        for row in (try? health?.members.required("regions", [Members].self)) ?? [] {
+        for row in (try? health?.members.required("regions", [JSONFields].self)) ?? [] {
             if let region = try? row.required("region", RegionID.self) {
                 errors[region] = try? row.optional("lastError")
             }

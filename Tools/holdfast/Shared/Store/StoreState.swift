@@ -38,28 +38,29 @@ struct StoreState: Sendable {
 
 extension StoreReader {
     func state() throws(HoldfastError) -> StoreState {
-        try look { (view) throws(HoldfastError) in try StoreState(view) }
+        try withSnapshot { (view) throws(HoldfastError) in try StoreState(view) }
     }
 
-    func superblock() throws(HoldfastError) -> Superblock { try look { $0.superblock } }
+    func superblock() throws(HoldfastError) -> Superblock { try withSnapshot { $0.superblock } }
 
     func regions() throws(HoldfastError) -> [RegionID] {
-        try look { (view) throws(HoldfastError) in try view.regionRows().map(\.0) }
+        try withSnapshot { (view) throws(HoldfastError) in try view.regionRows().map(\.0) }
     }
 
     /// Calls `body` with a view of the store and the region's row in it; throws if the region is unknown.
-    func look<Value>(
+    func withSnapshot<Value>(
         at region: RegionID,
         _ body: (borrowing StoreView, RegionRow) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
-        try look { (view) throws(HoldfastError) in
+        try withSnapshot { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
             return try body(view, row)
         }
     }
 
     func entries() throws(HoldfastError) -> UInt64 {
-        try look { (view) throws(HoldfastError) in try view.regionRows().reduce(into: 0) { $0 &+= $1.1.entries } }
+        try withSnapshot { (view) throws(HoldfastError) in try view.regionRows().reduce(into: 0) { $0 &+= $1.1.entries }
+        }
     }
 
     func size() throws(HoldfastError) -> UInt64 { UInt64(max(0, try fileSize())) }

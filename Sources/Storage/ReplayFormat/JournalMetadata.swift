@@ -1,0 +1,56 @@
+private import Bytes
+
+/// What the data file stores about its journal: the row `journal` of the table `superblock`.
+package struct JournalMetadata: Sendable, Hashable {
+    /// The identity of the journal, which distinguishes its files from those of an earlier journal.
+    package struct ID: Sendable, Hashable {
+        package var high: UInt64
+        package var low: UInt64
+
+        package init(high: UInt64, low: UInt64) {
+            self.high = high
+            self.low = low
+        }
+    }
+
+    /// The journal with the records after ``record``; nil if there is no journal, and the data file is complete.
+    package var id: ID?
+    /// The number of the last record that is in the data file.
+    package var record: UInt64
+    /// The number of the last transaction that is in the data file.
+    package var transaction: UInt64
+
+    package init(id: ID?, record: UInt64, transaction: UInt64) {
+        self.id = id
+        self.record = record
+        self.transaction = transaction
+    }
+
+    /// The row's fields, without the checksum.
+    package func encoded() -> [UInt8] {
+        var fields = [UInt8](bigEndian: id?.high ?? 0)
+        fields.append(bigEndian: id?.low ?? 0)
+        fields.append(bigEndian: record)
+        fields.append(bigEndian: transaction)
+        return fields
+    }
+
+    package init(decoding fields: Span<UInt8>) throws(FormatError) {
+        var reader = ByteReader(fields)
+        let high = try reader.number(UInt64.self, "journal")
+        let low = try reader.number(UInt64.self, "journal")
+        id = high == 0 && low == 0 ? nil : ID(high: high, low: low)
+        record = try reader.number(UInt64.self, "record")
+        transaction = try reader.number(UInt64.self, "transaction")
+        try reader.end("the row 'journal'")
+    }
+
+    static let key = Key.text(Superblock.Name.journal.rawValue)
+    /// The name in the checksum of this row while there is a journal.
+    static let tableName = "superblock/journal"
+
+    /// Whether these fields name a journal.
+    static func isInUse(_ fields: Span<UInt8>) -> Bool {
+        fields.count >= 16 && (fields.bigEndian(at: 0) != 0 || fields.bigEndian(at: 8) != 0)
+    }
+}

@@ -1,0 +1,136 @@
+private import Bytes
+package import RegionFailover
+
+/// The last changes of the primary, of regions' states and of the configuration: the row `changes` of the superblock.
+///
+/// The history may lose these events soon, because it also gets an event each time that a queue becomes empty. This row
+/// keeps enough changes of each kind to cover months.
+package struct RetainedChanges: Sendable, Hashable {
+    /// An event and its number in the history.
+    package struct Change: Sendable, Hashable {
+        package var number: UInt64
+        package var event: FailoverEvent
+    }
+
+    /// The row's name among those of the superblock.
+    package static let key = Key.text("changes")
+    /// The most changes that are kept of each kind.
+    package static let eachMax = 256
+
+    /// The changes, in the order of their numbers.
+    package private(set) var changes: [Change] = []
+
+    /// Who has caused the changes of the primary; stored in a row of its own.
+    package var causes = LeadCauses()
+
+    /// The last removals of entries by operators, oldest first; stored in a row of its own.
+    package private(set) var removals: [Removal] = []
+    /// The writes that have left each queue undelivered, by the queue's number; stored in one row per queue.
+    package var departures: [UInt32: DepartureLog] = [:]
+
+    package init() {}
+
+    /// The rows of the superblock that store this value, without empty ones.
+    package var rows: [(key: [UInt8], fields: [UInt8])] {
+        historyRows + departures.map { (key: DepartureLog.key(queue: $0.key), fields: $0.value.encoded()) }
+    }
+
+    /// The same without the rows of ``departures``, which change far more often.
+    package var historyRows: [(key: [UInt8], fields: [UInt8])] {
+        [
+            (key: Self.key, fields: encoded()), (key: LeadCauses.key, fields: causes.encoded()),
+            (key: Removal.key, fields: removals.flatMap { $0.encoded() }),
+        ].filter { !$0.fields.isEmpty }
+    }
+
+    /// Adds a removal, or its entries to an earlier transaction of the same operation.
+    package mutating func add(_ removal: Removal) {
+        if let index = removals.lastIndex(where: { $0.intent == removal.intent }) {
+            removals[index].entries &+= removal.entries
+        } else {
+            removals = (removals + [removal]).suffix(Removal.countMax)
+        }
+    }
+
+    /// Merges a row of the superblock, of which the newest version wins; returns false if it is not one of ``rows``.
+    package mutating func merge(row key: [UInt8], _ fields: Span<UInt8>) throws(FormatError) -> Bool {
+        switch key {
+        case Self.key:
+            let found = try Self(decoding: fields).changes
+            if found.last?.number ?? 0 >= changes.last?.number ?? 0 { changes = found }
+        case LeadCauses.key:
+            for (epoch, cause) in try LeadCauses(decoding: fields).byEpoch { causes.add(cause, epoch: epoch) }
+        case Removal.key:
+            var reader = ByteReader(fields)
+            var found: [Removal] = []
+            while reader.remaining > 0 { found.append(try Removal(&reader)) }
+            func age(_ list: [Removal]) -> (Int64, UInt64) {
+                (list.last?.at.milliseconds ?? .min, list.last?.entries ?? 0)
+            }
+            if age(found) >= age(removals) { removals = found }
+        default:
+            guard let queue = DepartureLog.queue(of: key) else { return false }
+            let (found, known) = (try DepartureLog(decoding: fields), departures[queue] ?? DepartureLog())
+            if (found.identityCount, found.positionCount) >= (known.identityCount, known.positionCount) {
+                departures[queue] = found
+            }
+        }
+        return true
+    }
+
+    /// Adds an event, and deletes the oldest of its kind beyond the limit.
+    ///
+    /// - Returns: Whether the event is kept.
+    package mutating func add(_ event: FailoverEvent, number: UInt64) -> Bool {
+        guard let kind = event.changed else { return false }
+        changes.append(Change(number: number, event: event))
+        if changes.count(where: { $0.event.changed == kind }) > Self.eachMax,
+            let oldest = changes.firstIndex(where: { $0.event.changed == kind })
+        {
+            changes.remove(at: oldest)
+        }
+        return true
+    }
+
+    /// The row's fields: for each event its number, the length of its encoding, and its encoding as in the history.
+    package func encoded() -> [UInt8] {
+        var bytes: [UInt8] = []
+        for change in changes {
+            let fields = EventRow.encoded(change.event)
+            bytes.append(bigEndian: change.number)
+            bytes.append(bigEndian: UInt16(fields.count))
+            bytes += fields
+        }
+        return bytes
+    }
+
+    /// Reads the row.
+    package init(decoding fields: Span<UInt8>) throws(FormatError) {
+        var reader = ByteReader(fields)
+        while reader.remaining > 0 {
+            let number = try reader.number(UInt64.self, "event number")
+            guard number > changes.last?.number ?? 0 else { throw FormatError("changes are out of order") }
+            let length = Int(try reader.number(UInt16.self, "event length"))
+            let event = try reader.array(length, "event")
+            changes.append(Change(number: number, event: try EventRow.decode(event.span)))
+        }
+        guard changes.count <= 3 * Self.eachMax else { throw FormatError("\(changes.count) changes are too many") }
+    }
+}
+
+extension FailoverEvent {
+    /// The kinds of changes.
+    fileprivate enum Changed { case lead, state, configuration }
+
+    /// The kind of the change; nil for an event that only concerns writes.
+    fileprivate var changed: Changed? {
+        switch kind {
+        case .demoted, .promoted, .switchedOver: .lead
+        case .configured: .configuration
+        case .suspect, .failed, .recovering, .healthy, .readmitted, .paused, .resumed, .resyncNeeded, .resyncCleared,
+            .detectorPaused:
+            .state
+        case .replayed: nil
+        }
+    }
+}

@@ -1,0 +1,298 @@
+private import Glibc
+internal import LMDB
+private import Logging
+internal import Platform
+
+/// Reserves disk space ahead for the data file, and keeps a separate reserve for acknowledgements.
+///
+/// LMDB writes copies of pages, so even a removal needs disk space. The reserve is a file of its own, `reserve`. On a
+/// full disk, it is emptied before a transaction that makes room, and filled again before the next append, which is
+/// refused until that succeeds. So appends cannot use up the space for acknowledgements.
+///
+/// Before LMDB writes to the data file, the file is also made as long as the transaction can need. LMDB does not write
+/// pages that a transaction allocated and freed again. So the file could end before its last page, which would look
+/// like a file that was cut off.
+///
+/// The ``StoreCore`` owns this object.
+final class SpaceAllocator {
+    /// The disk space that is available for a transaction.
+    enum Room {
+        /// The space is reserved.
+        case reserved
+        /// The disk is full, but the free pages in the file may be enough; only the commit can show this.
+        ///
+        /// While a checkpoint runs, there may also be enough space once it has ended.
+        case tight
+        case none(HoldfastError)
+    }
+
+    private let file: File
+    /// The places of the data file and the LOCK file at opening.
+    let place: OpenFiles
+    /// Checks whether both files are still in their places.
+    var watch: OpenFilesWatch
+    private let environment: Environment
+    private let pageSize: Int
+    private let reserveBytesMin: Int64
+    private let logger: Logger
+    /// The length of the file at opening.
+    private let sizeAtOpening: Int64
+    /// All bytes of the file before this offset have disk space.
+    private var reservedEnd: Int64 = 0
+    /// Whether the last transaction may have freed pages, which the next one cannot use yet.
+    var mayHaveFreed = true
+    /// Whether a checkpoint is writing to the data file on another thread.
+    ///
+    /// The file must not be truncated then, not even to a greater size: the checkpoint may have made it longer just now.
+    var isInUse = false
+    /// The size of the file `reserve` in bytes.
+    private var reserve: Int64 = 0
+
+    init(_ file: File, _ environment: Environment, pageSize: Int, options: StoreOptions) {
+        self.file = file
+        self.sizeAtOpening = (try? file.size()) ?? 0
+        self.place = OpenFiles(file, of: "store", kept: "acknowledged")
+        self.watch = OpenFilesWatch(place)
+        self.environment = environment
+        self.pageSize = pageSize
+        self.reserveBytesMin = Int64(Self.reserveBytes(options))
+        self.logger = options.logger
+        if let held = try? File(regular: place.directory + DataFile.reserveName, O_RDONLY | O_NOFOLLOW) {
+            reserve = min((try? held.allocatedBytes()) ?? 0, (try? held.size()) ?? 0)
+        }
+    }
+
+    /// The most that is reserved ahead at once: 64 MiB.
+    private static let aheadMax: Int64 = 64 << 20
+    /// The least that is reserved ahead at once: 1 MiB.
+    private static let aheadMin: Int64 = 1 << 20
+
+    /// The errors for a full disk, a full quota, and the limit on the size of files.
+    private static let outOfSpace: Set<CInt> = [ENOSPC, EDQUOT, EFBIG]
+
+    /// The size of the reserve from the options, but at least 64 KiB and at most 1 TiB.
+    static func reserveBytes(_ options: StoreOptions) -> Int {
+        min(max(options.acknowledgeReserveBytes, 64 << 10), 1 << 40)
+    }
+
+    private var used: Int64 {
+        guard let information = try? environment.information() else { return 0 }
+        return (Int64(information.lastPage) + 1) * Int64(pageSize)
+    }
+
+    /// The size that the reserve should have.
+    ///
+    /// It must have room for the list of free pages that LMDB writes when all of a queue is removed at once: eight
+    /// bytes for each page.
+    private func reserveWanted(_ used: Int64) -> Int64 { max(reserveBytesMin, used / 256) }
+
+    // MARK: Before a transaction
+
+    /// Reserves space for `appends`, and for `controls` that store large values, in addition to the reserve.
+    ///
+    /// `pending`: The bytes of changes that the next checkpoint also writes to the data file.
+    func makeRoom(for appends: [AppendCall], _ controls: [GroupCommit.Control], pending: Int) -> Room {
+        let used = used
+        let wanted = bytesMax(appends, controls) + Self.diskBytes(ofPending: pending)
+        let reserveWanted = reserveWanted(used)
+        let isThere = reserve >= reserveWanted && used + wanted <= reservedEnd
+        if isThere, used + wanted + reserveWanted <= Int64(environment.mapSizeBytes) { return .reserved }
+        return System.holdingBackFileSizeSignal { makeRoom(used: used, wanted: wanted, reserveWanted: reserveWanted) }
+    }
+
+    private func makeRoom(used: Int64, wanted: Int64, reserveWanted: Int64) -> Room {
+        if let full = beyondLimits(used + wanted + reserveWanted, wanted) { return .none(full) }
+        if reserve < reserveWanted, !takeReserve(reserveWanted), reserve < reserveWanted / 2 {
+            guard !isInUse else { return .tight }
+            // On a full disk, the reserve was turned into space ahead of the data file, so release that first.
+            _ = giveBackAhead(used)
+            guard takeReserve(reserveWanted) || takeReserve(reserveWanted / 2) else {
+                return .none(full("the free space is only enough for acknowledgements"))
+            }
+        }
+        guard used + wanted > reservedEnd else { return .reserved }
+        let ahead = min(max(used / 4, Self.aheadMin), Self.aheadMax)
+        if extend(to: used + wanted + ahead) || extend(to: used + wanted) { return .reserved }
+        guard !isInUse else { return .tight }
+        let free = freeInside()
+        guard free >= wanted else { return .none(full("\(wanted) bytes are needed, and the file has \(free) free")) }
+        try? file.truncate(to: max((try? file.size()) ?? 0, used + wanted))
+        return .tight
+    }
+
+    /// The disk space that pending changes need: their pages are at least half full.
+    private static func diskBytes(ofPending bytes: Int) -> Int64 { 2 * Int64(bytes) }
+
+    /// Reserves space for a transaction that removes; on a full disk it takes the reserve for this.
+    ///
+    /// - Returns: False if it can do so only after the running checkpoint.
+    @discardableResult func makeRoomToRemove(pending: Int = 0) -> Bool {
+        mayHaveFreed = true
+        let used = used
+        let end = used + Self.diskBytes(ofPending: pending) + min(reserveWanted(used), Self.aheadMax)
+        guard end > reservedEnd else { return true }
+        return System.holdingBackFileSizeSignal { makeRoomToRemove(end) }
+    }
+
+    private func makeRoomToRemove(_ end: Int64) -> Bool {
+        let limit = System.fileSizeMax
+        if extend(to: min(end + Self.aheadMin, limit)) || extend(to: min(end, limit)) { return true }
+        guard !isInUse else { return false }
+        trimReserve(to: 0)
+        if extend(to: min(end, limit)) { return true }
+        let size = (try? file.size()) ?? 0
+        try? file.truncate(to: max(size, min(end, limit)))
+        return true
+    }
+
+    /// The error for a commit that failed because the disk is full; nil if it failed otherwise, or if its outcome is
+    /// unknown.
+    ///
+    /// `transaction`: The number of the last commit before the failed one. If LMDB still gives this number, it has not
+    /// written the meta page, so nothing of the failed commit is in the store. If writing the meta page itself failed,
+    /// LMDB has tried to restore the old one. Then nobody knows which of them is on the disk, and LMDB refuses every
+    /// further call. LMDB reports a partial write as `EIO`.
+    func full(_ error: LMDBError, after transaction: UInt64) -> HoldfastError? {
+        guard (try? environment.information().lastTransaction) == transaction, !environment.isPanicked else {
+            return nil
+        }
+        let isCut = error.status == EIO && used + Self.aheadMin > System.fileSizeMax
+        if error.status == EFBIG || isCut { return fileSize("Nothing of the call is on the disk.") }
+        let isPartial = error.status == EIO && ((try? FileSystem.freeBytes(at: place.path)) ?? .max) < Self.aheadMin
+        guard Self.outOfSpace.contains(error.status) || isPartial else { return nil }
+        return full("free pages inside the file are too scattered")
+    }
+
+    /// Releases the space ahead of the data file, and keeps the reserve.
+    func close() {
+        let hasLeft = place.hasLeft
+        // Another process may be using the space.
+        guard hasLeft || !place.lockHasLeft else { return }
+        let used = used
+        let wanted = reserveWanted(used)
+        guard giveBackAhead(used), !hasLeft else { return }
+        // A compacted store needs a smaller reserve.
+        if reserve > wanted { trimReserve(to: wanted) }
+        if reserve < wanted { _ = takeReserve(wanted) || takeReserve(wanted / 2) }
+    }
+
+    /// Releases the space that was reserved for a refused opening, so that the file is unchanged.
+    func undo() {
+        guard reservedEnd > sizeAtOpening, let size = try? file.size() else { return }
+        // Keep all pages that LMDB uses, and everything that was in the file before: it may help to examine the damage.
+        try? file.truncate(to: min(size, max(sizeAtOpening, used)))
+    }
+
+    // MARK: The disk
+
+    private func extend(to end: Int64) -> Bool {
+        do throws(SystemError) {
+            try file.allocate(from: reservedEnd, to: end, keepingSize: false)
+        } catch {
+            if Self.outOfSpace.contains(error.number) { return false }
+            guard !isInUse else { return false }
+            // The file system has no fallocate, so rely on the free space that it reports.
+            let free = (try? FileSystem.freeBytes(at: place.path)) ?? 0
+            guard let size = try? file.size(), free >= UInt64(max(0, end - size)) else { return false }
+            if size < end { guard (try? file.truncate(to: end)) != nil else { return false } }
+        }
+        reservedEnd = end
+        FaultPoint.reach(.preallocate)
+        return true
+    }
+
+    private func giveBackAhead(_ used: Int64) -> Bool {
+        reservedEnd = used
+        defer { FaultPoint.reach(.spaceGiveBack) }
+        return (try? file.truncate(to: used)) != nil
+    }
+
+    private func takeReserve(_ bytes: Int64) -> Bool {
+        guard bytes > reserve else { return true }
+        do throws(SystemError) {
+            let held = try File.open(place.directory + DataFile.reserveName, O_RDWR, beside: place.path)
+            do throws(SystemError) {
+                try held.allocate(from: 0, to: bytes, keepingSize: false)
+            } catch {
+                guard !Self.outOfSpace.contains(error.number) else {
+                    try held.truncate(to: reserve)
+                    return false
+                }
+                // Without fallocate, only bytes that were written have disk space.
+                try held.truncate(to: 0)
+                let zeros = [UInt8](repeating: 0, count: 64 << 10)
+                for _ in 0...(bytes / Int64(zeros.count)) { try held.write(zeros) }
+                try held.sync()
+            }
+            reserve = bytes
+            FaultPoint.reach(.reserveTake)
+            return true
+        } catch {
+            if Self.outOfSpace.contains(error.number) { return false }
+            logger.warning("The reserve for acknowledgements cannot be kept", metadata: ["holdfast.error": "\(error)"])
+            reserve = bytes
+            return true
+        }
+    }
+
+    private func trimReserve(to bytes: Int64) {
+        guard let held = try? File(regular: place.directory + DataFile.reserveName, O_RDWR | O_NOFOLLOW) else { return }
+        try? held.truncate(to: bytes)
+        reserve = bytes
+    }
+
+    /// The bytes of the pages that are free inside the file.
+    private func freeInside() -> Int64 {
+        guard let transaction = try? environment.beginRead(), let pages = try? transaction.freePages() else { return 0 }
+        return Int64(pages) * Int64(pageSize)
+    }
+
+    // MARK: Refusals
+
+    private func full(_ why: String) -> HoldfastError {
+        .full(
+            nil,
+            limit: "disk",
+            "The disk is full: \(why). \(ErrorText.nothingQueued). Free space on the disk, or deliver the queued "
+                + "writes and then compact the store: \(reserveBytesMin >> 10) KiB are kept for their acknowledgements."
+        )
+    }
+
+    /// The error for the process's limit on the size of files.
+    private func fileSize(_ state: ErrorText, _ otherwise: String? = nil) -> HoldfastError {
+        .full(
+            nil,
+            limit: "fileSize",
+            "The data file would grow beyond \(System.fileSizeMax) bytes, the process's limit on the size of files. "
+                + state + " Raise the limit ('ulimit -f')\(otherwise.map { ",\($0)" } ?? ".")"
+        )
+    }
+
+    /// The error if the data file would exceed the limit on the size of files, or the address space; otherwise nil.
+    private func beyondLimits(_ needed: Int64, _ wanted: Int64) -> HoldfastError? {
+        if needed > System.fileSizeMax {
+            return fileSize("\(ErrorText.nothingQueued).", " or replay, acknowledge and compact.")
+        }
+        // Count a quarter of the free pages: some cannot be used yet, and large blocks need consecutive pages.
+        guard needed > Int64(environment.mapSizeBytes), freeInside() / 4 < needed - used else { return nil }
+        return .full(
+            nil,
+            limit: "map",
+            "The store's address space of \(environment.mapSizeBytes) bytes is used up. "
+                + "\(ErrorText.nothingQueued). Replay and acknowledge, or reopen the store, which enlarges its memory "
+                + "map as far as 'mapSizeBytes' and the process's limit on address space ('ulimit -v') allow."
+        )
+    }
+
+    /// The most bytes that a transaction with these calls can add to the file.
+    ///
+    /// These are the blocks, a partly used page for each, and copies of the tree's pages above them.
+    private func bytesMax(_ appends: [AppendCall], _ controls: [GroupCommit.Control]) -> Int64 {
+        var bytes = 0
+        // Small values share pages, which are at least half full. A large value has pages of its own.
+        for control in controls { bytes += control.puts.reduce(0) { $0 + $1 + $1 / 64 + min($1, 2 * pageSize) } }
+        for call in appends { bytes += call.diskBytesMax(pageSize: pageSize) }
+        // Each commit copies the pages of the trees above its changes, and a running checkpoint is another commit.
+        return Int64(bytes + (isInUse ? 128 : 64) * pageSize)
+    }
+}

@@ -1,0 +1,303 @@
+private import Bytes
+internal import ReplayFormat
+
+/// The rows and blocks that have changed since the last checkpoint, which replace those of the data file.
+///
+/// A copy shares its memory with the original. A later change copies only a small part of one table.
+struct Memtable: Sendable {
+    /// The changes of one table.
+    struct Changes: Sendable {
+        /// Whether all pairs that the data file has in this table were deleted.
+        fileprivate(set) var isCleared = false
+        /// The keys of the first pairs in the data file that were deleted, one after the other.
+        fileprivate(set) var front: [[UInt8]] = []
+        /// Pairs that were put, and deleted pairs of the data file.
+        fileprivate(set) var rows = SortedRows()
+        /// Pairs that were appended at the end.
+        ///
+        /// They stay at the end even if the data file has a damaged key that is greater.
+        fileprivate(set) var added = SortedRows()
+        /// Whether `rows` has a pair that the data file has as well.
+        fileprivate var hasReplaced = false
+
+        fileprivate var size: Int { rows.size + added.size + 64 * front.count }
+
+        /// The current pair of a key; nil if the pair in the data file, if any, is the current one.
+        func pair(_ key: [UInt8]) -> SortedRows.Pair? {
+            if let pair = rows[key] ?? added[key] { return pair }
+            return isCleared || isAtFront(key) ? SortedRows.Pair(key: key, value: nil) : nil
+        }
+
+        /// Whether the pair in the data file is one of those that were deleted at the front.
+        func isAtFront(_ key: [UInt8]) -> Bool {
+            let index = front.partitionPoint { !$0.precedes(key) }
+            return index < front.count && front[index] == key
+        }
+
+        /// Puts a pair; a part of a split block stays among the appended pairs, because a scan returns those last.
+        fileprivate mutating func put(_ pair: SortedRows.Pair) {
+            guard let first = added.first, pair.isNew ? first.key.precedes(pair.key) : added[pair.key] != nil else {
+                return set(pair)
+            }
+            added.set(pair)
+        }
+
+        private mutating func set(_ pair: SortedRows.Pair) {
+            hasReplaced = hasReplaced || !pair.isNew
+            rows.set(pair)
+        }
+
+        fileprivate mutating func delete(_ key: [UInt8]) {
+            if added.remove(key) || rows.removeNew(key) { return }
+            if isCleared { _ = rows.remove(key) } else { set(SortedRows.Pair(key: key, value: nil)) }
+        }
+    }
+
+    /// The changed tables; a search among so few takes less time than a dictionary's hash.
+    private(set) var tables: [(table: Table, changes: Changes)] = []
+    /// The number of the last transaction in these changes; nil if there is none.
+    var transaction: UInt64?
+    /// Whether the journal had an unfinished record after these changes, when they were read from it.
+    var isUnfinished = false
+
+    init() {}
+
+    /// Whether nothing has changed.
+    var isEmpty: Bool { tables.isEmpty }
+
+    /// The changes of a table; nil if there are none.
+    subscript(table: Table) -> Changes? { index(of: table).map { tables[$0].changes } }
+
+    private func index(of table: Table) -> Int? { tables.indices.first { tables[$0].table == table } }
+
+    /// The index of a table, which is added if it has no changes yet.
+    private mutating func add(_ table: Table) -> Int {
+        if let index = index(of: table) { return index }
+        tables.append((table, Changes()))
+        return tables.count - 1
+    }
+
+    /// Applies a change.
+    mutating func apply(_ change: RowChange) {
+        let (key, table) = (change.key, change.table)
+        switch change.kind {
+        case .put: put(change.value, key: key, in: table)
+        case .add: put(change.value, key: key, in: table, isNew: true)
+        case .append: append(change.value, key: key, to: table)
+        case .delete: delete(key, in: table)
+        case .deleteFirst: deleteFirst(key, in: table)
+        case .make: make(table)
+        case .clear: clear(table)
+        }
+    }
+
+    /// The approximate size of the changes in memory, in bytes.
+    var size: Int { tables.indices.reduce(0) { $0 + tables[$1].changes.size } }
+
+    /// Puts a pair.
+    ///
+    /// `isNew`: Whether the data file has no pair with this key.
+    mutating func put(_ value: [UInt8], key: [UInt8], in table: Table, isNew: Bool = false) {
+        tables[add(table)].changes.put(SortedRows.Pair(key: key, value: value, isNew: isNew))
+    }
+
+    /// Replaces the value of a pair that was put before; false if there is none.
+    mutating func replace(_ value: [UInt8], key: [UInt8], in table: Table) -> Bool {
+        guard let index = index(of: table) else { return false }
+        return tables[index].changes.rows.replace(value, of: key)
+    }
+
+    /// Appends a pair after all others.
+    mutating func append(_ value: [UInt8], key: [UInt8], to table: Table) {
+        tables[add(table)].changes.added.set(SortedRows.Pair(key: key, value: value, isNew: true))
+    }
+
+    /// Deletes neighbouring pairs that were appended; a change for each of them has the same effect.
+    mutating func deleteAppended(_ keys: [[UInt8]], in table: Table) {
+        tables[add(table)].changes.added.remove(keys)
+    }
+
+    /// Deletes a pair, if it exists.
+    mutating func delete(_ key: [UInt8], in table: Table) { tables[add(table)].changes.delete(key) }
+
+    /// Deletes the first pair of a table.
+    ///
+    /// A later scan from the beginning skips all pairs that were deleted in this way at once.
+    mutating func deleteFirst(_ key: [UInt8], in table: Table) {
+        guard deletesByPlace(key, in: table) else { return delete(key, in: table) }
+        tables[add(table)].changes.front.append(key)
+    }
+
+    /// Whether ``deleteFirst(_:in:)`` deletes the first pair of the data file, and not a later change with its key.
+    func deletesByPlace(_ key: [UInt8], in table: Table) -> Bool {
+        guard let changes = self[table] else { return true }
+        return !changes.isCleared && !changes.hasReplaced && changes.rows[key] == nil && changes.added[key] == nil
+    }
+
+    /// Creates a table without pairs.
+    mutating func make(_ table: Table) { _ = add(table) }
+
+    /// Deletes every pair of a table, but not the table itself.
+    mutating func clear(_ table: Table) { tables[add(table)].changes = Changes(isCleared: true) }
+}
+
+/// Pairs in the order of their keys, each with a value or marked as deleted.
+///
+/// They are stored in small pieces, so that the cost of a change does not grow with their number.
+struct SortedRows: Sendable {
+    struct Pair: Sendable {
+        let key: [UInt8]
+        /// The value; nil if the pair was deleted.
+        var value: [UInt8]?
+        /// Whether the data file has no pair with this key; then a deleted pair need not be remembered.
+        var isNew = false
+
+        /// The approximate size of the pair in memory, in bytes.
+        fileprivate var size: Int { 96 + key.count + (value?.count ?? 0) }
+    }
+
+    /// The place of a pair, or the end after the last one.
+    struct Place: Sendable {
+        fileprivate var piece: Int
+        fileprivate var index: Int
+    }
+
+    private static let pieceMax = 32
+    /// The pairs in pieces, none of which is empty.
+    private var pieces: [[Pair]] = []
+    /// The approximate size of all pairs in memory, in bytes.
+    private(set) var size = 0
+
+    var isEmpty: Bool { pieces.isEmpty }
+
+    var first: Pair? { pieces.first?.first }
+
+    subscript(_ place: Place) -> Pair? {
+        place.piece < pieces.count ? pieces[place.piece][place.index] : nil
+    }
+
+    /// The pair of a key; nil if there is none.
+    subscript(_ key: [UInt8]) -> Pair? {
+        guard let pair = self[place(from: key)], pair.key == key else { return nil }
+        return pair
+    }
+
+    /// The place of the first pair whose key is `key` or greater.
+    func place(from key: [UInt8]) -> Place {
+        // Search by index, since a pair that is passed to the closure is copied.
+        let piece = pieces.indices.partitionPoint { !pieces[$0][pieces[$0].count - 1].key.precedes(key) }
+        guard piece < pieces.count else { return Place(piece: piece, index: 0) }
+        // The last pair of this piece does not come before the key, so only the others are compared.
+        let others = 0..<(pieces[piece].count - 1)
+        return Place(piece: piece, index: others.partitionPoint { !pieces[piece][$0].key.precedes(key) })
+    }
+
+    /// The place after `place`.
+    func next(_ place: Place) -> Place {
+        place.index + 1 < pieces[place.piece].count
+            ? Place(piece: place.piece, index: place.index + 1) : Place(piece: place.piece + 1, index: 0)
+    }
+
+    /// The last pair that has a value and whose key is `key` or less.
+    func last(upTo key: [UInt8]) -> Pair? {
+        var place = place(from: key)
+        if let pair = self[place], pair.key == key, pair.value != nil { return pair }
+        while place.piece > 0 || place.index > 0 {
+            if place.index > 0 {
+                place.index -= 1
+            } else {
+                place.piece -= 1
+                place.index = pieces[place.piece].count - 1
+            }
+            if let pair = self[place], pair.value != nil { return pair }
+        }
+        return nil
+    }
+
+    /// Replaces the value of a pair that has one; false if there is none.
+    mutating func replace(_ value: [UInt8], of key: [UInt8]) -> Bool {
+        let place = place(from: key)
+        guard place.piece < pieces.count, pieces[place.piece][place.index].key == key,
+            let sizeBefore = pieces[place.piece][place.index].value?.count
+        else { return false }
+        size += value.count - sizeBefore
+        pieces[place.piece][place.index].value = value
+        return true
+    }
+
+    mutating func set(_ pair: Pair) {
+        let last = pieces.count - 1
+        guard last >= 0, !pieces[last][pieces[last].count - 1].key.precedes(pair.key) else {
+            // The blocks of a queue are added in order, so this is the usual case.
+            size += pair.size
+            if last >= 0, pieces[last].count < Self.pieceMax {
+                pieces[last].append(pair)
+            } else {
+                pieces.append([pair])
+            }
+            return
+        }
+        let place = place(from: pair.key)
+        if pieces[place.piece][place.index].key == pair.key {
+            size += pair.size - pieces[place.piece][place.index].size
+            pieces[place.piece][place.index].value = pair.value
+            return
+        }
+        size += pair.size
+        pieces[place.piece].insert(pair, at: place.index)
+        guard pieces[place.piece].count > Self.pieceMax else { return }
+        let half = Array(pieces[place.piece][(Self.pieceMax / 2)...])
+        pieces[place.piece].removeLast(half.count)
+        pieces.insert(half, at: place.piece + 1)
+    }
+
+    /// Removes the pair of a key; false if there is none.
+    mutating func remove(_ key: [UInt8]) -> Bool {
+        let place = place(from: key)
+        guard let pair = self[place], pair.key == key else { return false }
+        size -= pair.size
+        pieces[place.piece].remove(at: place.index)
+        if pieces[place.piece].isEmpty { pieces.remove(at: place.piece) }
+        return true
+    }
+
+    /// Removes neighbouring pairs, all of which must exist.
+    mutating func remove(_ keys: [[UInt8]]) {
+        var left = keys[...]
+        guard let first = left.first else { return }
+        var (piece, index) = (place(from: first).piece, place(from: first).index)
+        while !left.isEmpty {
+            precondition(piece < pieces.count, "\(left.count) pairs to remove are missing")
+            let end = Swift.min(index + left.count, pieces[piece].count)
+            for pair in pieces[piece][index..<end] {
+                precondition(pair.key == left.popFirst(), "the pairs to remove are no neighbours")
+                size -= pair.size
+            }
+            if index == 0, end == pieces[piece].count {
+                pieces.remove(at: piece)
+            } else {
+                pieces[piece].removeSubrange(index..<end)
+                (piece, index) = (piece + 1, 0)
+            }
+        }
+    }
+
+    /// Removes the pair of a key, if the data file does not have it.
+    mutating func removeNew(_ key: [UInt8]) -> Bool { self[key]?.isNew == true && remove(key) }
+}
+
+extension SortedRows: Sequence {
+    func makeIterator() -> FlattenSequence<[[Pair]]>.Iterator { pieces.joined().makeIterator() }
+}
+
+extension RandomAccessCollection where Index == Int {
+    /// The index of the first element for which `isBehind` is true; it must be true for all later elements too.
+    package func partitionPoint(_ isBehind: (Element) -> Bool) -> Int {
+        var (low, high) = (startIndex, endIndex)
+        while low < high {
+            let middle = (low + high) / 2
+            if isBehind(self[middle]) { high = middle } else { low = middle + 1 }
+        }
+        return low
+    }
+}

@@ -1,0 +1,37 @@
+/// Limits repeated log messages about a problem to the first one, and then one per minute.
+package final class LogThrottle: Sendable {
+    private static let pauseMilliseconds: Int64 = 60_000
+
+    private struct State: Sendable {
+        var toldAt: Int64?
+        var heldBack = 0
+    }
+
+    private let state = Lock(State())
+    private let clock: @Sendable () -> Int64
+
+    /// `clock`: A monotonic clock in milliseconds.
+    package init(clock: @escaping @Sendable () -> Int64 = { System.elapsedMilliseconds }) { self.clock = clock }
+
+    /// Whether to log a message now: the number of suppressed messages since the last one, or nil to suppress this one
+    /// too.
+    package func admit() -> Int? {
+        let now = clock()
+        return state.withLock { state in
+            if let toldAt = state.toldAt, now - toldAt < Self.pauseMilliseconds {
+                state.heldBack += 1
+                return nil
+            }
+            defer { state = State(toldAt: now) }
+            return state.heldBack
+        }
+    }
+
+    /// Records that the problem is over; returns whether it was logged.
+    package func end() -> Bool {
+        state.withLock { state in
+            defer { state = State() }
+            return state.toldAt != nil
+        }
+    }
+}

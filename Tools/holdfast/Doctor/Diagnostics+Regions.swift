@@ -1,0 +1,206 @@
+import Holdfast
+import Platform
+
+extension Diagnostics {
+    /// How long a queue of a store in use is watched, to see whether entries leave it.
+    private static let watchMilliseconds: Int64 = 1000
+
+    mutating func examineRegions(_ state: StoreState, _ reader: StoreReader) {
+        let (standing, errors) = (standing(state, reader), StoreLocation(store).sendErrors())
+        let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
+        for (status, queue) in state.regions {
+            let before = results.count
+            var health = Health.Region(status, queue, now: state.now)
+            if errors[queue.region] != nil || standing.contains(queue.region) { health.isFailing = true }
+            let problems = health.problems
+            if state.wal == nil { checkLosses(queue, problems, state) } else { checkDatabase(queue, state) }
+            checkLateWrites(queue, state)
+            if problems.contains(.paused) { explainPause(queue, state) }
+            if problems.contains(.sendsFail), state.superblock.backedUp == nil {
+                explainStall(queue, state, errors[queue.region])
+            }
+            if problems.contains(.nearLimit) { explainLimit(queue, state) }
+            if queue.region == longest?.region, queue.storedBytes > 0 { adviseRoom(queue, state) }
+            if problems.contains(.silent) || problems.contains(.awaitsReadmission) { explainRole(status, queue, state) }
+            guard results.count == before else { continue }
+            let queued = counted(queue.entries, "entry", "entries")
+            note(.ok, "region \(queue.region)", "\(status.role.rawValue), \(status.state.rawValue), \(queued) queued.")
+        }
+    }
+
+    private mutating func warn(_ queue: QueueStatistics, _ message: String, _ action: String) {
+        note(.warn, "region \(queue.region)", message, action)
+    }
+
+    /// Says how to make a change, which depends on who can change the store now.
+    ///
+    /// `verb`: The words of the command before the store's path; `rest`: those after it.
+    private func advice(_ verb: String, _ rest: String, _ state: StoreState) -> String {
+        let command = "holdfast \(verb) \(shellQuoted(store)) \(rest)"
+        let place = StoreLocation(store)
+        if place.isRemote || holder != nil && FileSystem.isSocket(place.socket + "/" + DataFile.socketName) {
+            return "Run: \(command)"
+        }
+        guard state.superblock.mode == .local else {
+            return "This store belongs to a replica, so ask that: holdfast-node status --node URL"
+        }
+        guard holder != nil else { return "Run: \(command)" }
+        return "Run this, and restart the process that has the store open meanwhile: \(command) --wait 1h"
+    }
+
+    /// With a write-ahead log, the database's own position shows whether it lacks writes, whatever its queue has dropped.
+    private mutating func checkDatabase(_ queue: QueueStatistics, _ state: StoreState) {
+        guard let problem = state.walProblem(of: queue, in: store) else { return }
+        note(
+            state.superblock.backedUp == nil ? .fail : .warn,
+            "region \(queue.region)",
+            problem.finding,
+            problem.action
+        )
+    }
+
+    private mutating func checkLateWrites(_ queue: QueueStatistics, _ state: StoreState) {
+        guard state.wal == nil, let late = state.superblock.outbox?.late[queue.region] else { return }
+        warn(
+            queue,
+            "\(counted(late.count, "write")) from this region's outbox arrived after it had been replaced as the primary, "
+                + "the last at \(timeText(late.last)). Late updates and deletions overwrite newer ones.",
+            "Unless all your writes can be applied in any order, compare the databases, and move to write-ahead "
+                + "replication."
+        )
+    }
+
+    private mutating func checkLosses(_ queue: QueueStatistics, _ problems: [RegionProblem], _ state: StoreState) {
+        let rest = "\(shellQuoted(store)) --region \(queue.region)"
+        if problems.contains(.needsResync) {
+            let message = "Writes for this region are missing, so replay alone cannot bring it up to date."
+            let action = advice("region clear-resync", "--region \(queue.region)", state)
+            warn(queue, message, "First copy the data to it. \(action)")
+        }
+        let gone = [
+            ("dropped (by a limit or an operator)", queue.dropped), ("lost to damage", queue.lost),
+        ].filter { $0.1 > 0 }.map { "\($0.1) \($0.0)" }
+        if !gone.isEmpty {
+            warn(queue, "Entries that this region never received: \(gone.text).", "Run: holdfast lost \(rest)")
+        }
+        if problems.contains(.deadLetters) {
+            let message = "This region has \(counted(queue.dead, "dead letter")): writes that it refused."
+            warn(queue, message, "Run: holdfast dlq list \(rest)")
+        }
+    }
+
+    private mutating func explainLimit(_ queue: QueueStatistics, _ state: StoreState) {
+        let limits = queue.limits
+        let uses = [
+            limits.entriesMax.map { "\(queue.entries) of at most \($0) entries" },
+            limits.bytesMax.map { "\(bytesText(queue.storedBytes)) of at most \(bytesText($0))" },
+            limits.ageMaxMilliseconds.map {
+                "an oldest entry of \(durationText(queue.oldestMilliseconds(at: state.now))), of at most \(durationText(Int64(clamping: $0)))"
+            },
+        ]
+        warn(queue, "Its queue has \(uses.compactMap(\.self).joined(separator: ", and ")).", "Replay and acknowledge.")
+    }
+
+    /// Says how to make room on a full disk by giving up half of the longest queue.
+    private mutating func adviseRoom(_ queue: QueueStatistics, _ state: StoreState) {
+        let change = "\(queue.region) --bytes \(queue.storedBytes / 2) --overflow dropOldest"
+        warn(
+            queue,
+            "Its queue takes \(bytesText(queue.storedBytes)) of the full disk.",
+            "If the region can get its data by other means, give up the oldest writes. "
+                + advice("region limits", change, state)
+        )
+    }
+
+    // MARK: Delivery
+
+    /// The regions whose queues have entries, but whose head does not move.
+    private func standing(_ state: StoreState, _ reader: StoreReader) -> Set<RegionID> {
+        // Nobody sends the queues of a backup, and the files of a stopped replica do not show what the others do.
+        guard state.superblock.mode == .local || holder != nil, state.superblock.backedUp == nil else { return [] }
+        let waiting = state.queues.filter { $0.entries > 0 && !$0.isPaused }
+        guard holder != nil, !waiting.isEmpty else { return Set(waiting.map(\.region)) }
+        System.sleep(milliseconds: Self.watchMilliseconds)
+        _ = StoreLocation(store).updateFiles(within: 5000)
+        guard let later = try? reader.state().queues else { return [] }
+        let same = waiting.filter { queue in
+            later.contains { $0.queue == queue.queue && $0.headPosition == queue.headPosition }
+        }
+        return Set(same.map(\.region))
+    }
+
+    private mutating func explainPause(_ queue: QueueStatistics, _ state: StoreState) {
+        let why = queue.pauseReason.isEmpty ? "" : " (\(queue.pauseReason))"
+        let until = queue.pausedUntil.map { " until \($0.text)" } ?? ""
+        warn(
+            queue,
+            "Replay to this region is paused\(until)\(why).",
+            advice("region resume", "--region \(queue.region)", state)
+        )
+    }
+
+    /// `error`: That of the last send, if the store's service knows it.
+    private mutating func explainStall(_ queue: QueueStatistics, _ state: StoreState, _ error: String?) {
+        // The queue of a diverged database stands still by design, and that region has been reported already.
+        guard state.wal == nil || !queue.needsResync else { return }
+        let waiting = counted(queue.entries, "entry waits", "entries wait")
+        if queue.attempts > 0 {
+            let times = counted(UInt64(queue.attempts), "time")
+            let remedy =
+                state.wal == nil
+                ? "Mend the receiver, or set refused writes aside. "
+                    + advice("region replay", "--region \(queue.region) --attempts-max 5 --exhausted park", state)
+                : "Fix the cause, such as an older version of your program; the entry is retried until it applies."
+            warn(
+                queue,
+                "The region has refused the write at position \(queue.headPosition) \(times), and \(waiting).",
+                "The log of the sending process has the region's answer. \(remedy)"
+            )
+        } else if let error {
+            warn(
+                queue,
+                "\(waiting), and the last send has failed: \(error).",
+                "Check the region's receiver. Sends are repeated."
+            )
+        } else if holder == nil, (try? FileLock.isHeld(TransientStore.lockPath(store, queue.region))) == true {
+            warn(
+                queue,
+                "\(waiting). 'holdfast replay' is running for this region, and does not get through.",
+                "The output of that command has the reason."
+            )
+        } else if holder == nil {
+            warn(
+                queue,
+                "\(waiting), and no process has the store open to send them.",
+                "Start the service that sends them, or send them with 'holdfast replay'."
+            )
+        } else {
+            let age = durationText(queue.oldestMilliseconds(at: state.now))
+            warn(
+                queue,
+                "\(waiting), the oldest for \(age), and none has left the queue within a second.",
+                "The region is away, or the process that has the store open does not send this queue: its log says "
+                    + "which. Run: holdfast queues \(shellQuoted(store)) --watch"
+            )
+        }
+    }
+
+    // MARK: Roles
+
+    private mutating func explainRole(_ status: RegionStatus, _ queue: QueueStatistics, _ state: StoreState) {
+        if status.awaitsReadmission, state.wal != nil, queue.needsResync { return }
+        let message = "This region is \(status.role.rawValue) and \(status.state.rawValue)"
+        guard status.awaitsReadmission else {
+            let action = advice("region heartbeat", "--region \(status.region)", state)
+            return warn(queue, "\(message).", "Wait until the region is reachable. \(action)")
+        }
+        let most = FailoverMachine.advisedMaximumPending(queue.entries)
+        let pending = queue.entries > 0 ? " --maximum-pending \(most)" : ""
+        warn(
+            queue,
+            "\(message): it cannot lead until it is readmitted. "
+                + "\(counted(queue.entries, "write is", "writes are")) still on the way to it.",
+            advice("region readmit", "--region \(status.region)\(pending)", state)
+        )
+    }
+}

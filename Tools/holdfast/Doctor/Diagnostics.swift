@@ -1,0 +1,171 @@
+import Holdfast
+import LMDB
+import Platform
+import ToolOptions
+import Zstd
+
+/// The results of `doctor` so far.
+struct Diagnostics {
+    enum Verdict: String {
+        case ok, warn, fail
+    }
+
+    struct Result {
+        var verdict: Verdict
+        var check: String
+        var message: String
+        var action: String?
+        var status = ExitStatus.other
+    }
+
+    let store: String
+    /// The process that has the store open for writing; nil if there is none.
+    private(set) var holder: String?
+    /// Whether the disk is too full for appends.
+    private(set) var isDiskFull = false
+    private(set) var results: [Result] = []
+
+    private static let freeBytesLow: UInt64 = 256 << 20
+    private static let freeBytesNone: UInt64 = 4 << 20
+
+    mutating func note(
+        _ verdict: Verdict,
+        _ check: String,
+        _ message: String,
+        _ action: String? = nil,
+        _ status: ExitStatus = .other
+    ) {
+        results.append(Result(verdict: verdict, check: check, message: message, action: action, status: status))
+    }
+
+    /// Runs the checks that do not open the store.
+    mutating func checkEnvironment() {
+        checkStoreFiles()
+        checkPermissions()
+        checkOwners()
+        checkFileSystem()
+        if let free = try? FileSystem.freeBytes(at: store) {
+            let text = "\(bytesText(free)) are free."
+            isDiskFull = free < Self.freeBytesNone
+            if isDiskFull {
+                note(.fail, "free space", text, "Free disk space: appends fail, acknowledgements are next.")
+            } else if free < Self.freeBytesLow {
+                note(.warn, "free space", text, "Free disk space, or acknowledge entries and run 'holdfast compact'.")
+            } else {
+                note(.ok, "free space", text)
+            }
+        }
+        do throws(SystemError) {
+            holder = try DirectoryLock.user(of: store).map(Advice.owner)
+            let held = holder.map { "A process has the store open; LOCK was last written by \($0)." }
+            note(.ok, "lock", held ?? "No process has the store open.")
+        } catch {
+            note(.warn, "lock", "LOCK cannot be read: \(error.description).", "Run as the store's owner.")
+        }
+        checkAddressSpace()
+        let libraries = "LMDB \(LMDB.Environment.version), zstd \(FrameCodec.version)"
+        note(.ok, "versions", "holdfast \(programVersion), \(libraries).")
+    }
+
+    /// Runs instead of ``checkEnvironment()`` for a URL, since the files are on another machine.
+    mutating func checkNode() throws {
+        holder = try StoreLocation(store).owner().map(Advice.owner)
+        note(.ok, "node", "The node responds. To check its files and its disk, run 'holdfast doctor' on its machine.")
+    }
+
+    /// Checks that the files beside the data file are regular files.
+    private mutating func checkStoreFiles() {
+        for name in ["lock.mdb", "reserve"] {
+            let file = "\(store)/\(name)"
+            if FileSystem.isLink(file) {
+                let message = "'\(file)' is a symbolic link, so the store cannot be opened."
+                note(.fail, "files", message, "Run: rm \(shellQuoted(file))")
+            } else if FileSystem.isDirectory(file) {
+                let (verdict, effect): (Verdict, String) =
+                    name == "reserve"
+                    ? (.warn, "no space is kept for acknowledgements on a full disk")
+                    : (.fail, "the store cannot be opened")
+                let action = "Move it away; the file is created again when the store is opened."
+                note(verdict, "files", "'\(file)' is a directory, so \(effect).", action)
+            }
+        }
+    }
+
+    private mutating func checkFileSystem() {
+        func report(_ verdict: Verdict, _ message: String, _ action: String? = nil) {
+            note(verdict, "file system", message, action)
+        }
+        let kind = try? FileSystem.kind(at: store)
+        switch kind {
+        case .local: report(.ok, "A local disk.")
+        case .overlay(let name):
+            report(
+                .warn,
+                "The store is on \(name).",
+                "Move it to a separate volume, so that it survives the container."
+            )
+        case .program(let name):
+            let action = "Keep it there only if the underlying disk is local to this machine."
+            report(.warn, "The store is on a FUSE file system (\(name)).", action)
+        case .network(let name):
+            let action = "Move it to a local disk." + (kind?.trustAdvice ?? "")
+            report(.fail, "The store is on \(name), where file locks are not reliable.", action)
+        case nil: report(.warn, "Its type is unknown.")
+        }
+        if FileSystem.isReadOnly(at: store) {
+            report(
+                .warn,
+                "It is mounted read-only: the store can be read, but not written through this path.",
+                "If that is not intended, check the disk for errors ('dmesg'), then mount it for writing."
+            )
+        }
+    }
+
+    /// Checks `ulimit -v`, because LMDB maps the data file into the address space.
+    private mutating func checkAddressSpace() {
+        guard let bytes = VirtualMemory.limitBytes.map({ UInt64($0) }) else {
+            return note(.ok, "address space", "Not limited.")
+        }
+        let limited = "Limited to \(bytesText(bytes)); stores can use at most three quarters of that."
+        if bytes > UInt64(StoreLimits.mapSizeBytes) {
+            note(.ok, "address space", "\(bytesText(bytes)) may be used.")
+        } else {
+            note(.warn, "address space", limited, "Raise ulimit -v.")
+        }
+    }
+
+    /// Opens the store for reading, and checks its contents.
+    mutating func checkContents() {
+        do throws(HoldfastError) {
+            let place = StoreLocation(store)
+            let reader = try place.openReader()
+            let size = try reader.size()
+            let found = place.isRemote ? "The node can read it" : "Both meta pages are valid, and the file is complete"
+            note(.ok, "data file", "\(found) (\(bytesText(size))).")
+            let state = try reader.state()
+            let superblock = state.superblock
+            note(
+                .ok,
+                "format",
+                "Format \(superblock.version), store \(superblock.store), made \(timeText(superblock.created))."
+            )
+            if superblock.isIncomplete {
+                note(.fail, "load", "This store's load did not finish.", "Load again into a new directory.", .damaged)
+            }
+            if let made = superblock.backedUp {
+                note(
+                    .ok,
+                    "backup",
+                    "This is a backup, made \(timeText(made)). It can be read like a store, but never changes.",
+                    "To create a store from it, run: holdfast restore \(shellQuoted(store)) --to "
+                        + "\(Advice.beside(store, "-restored")) --yes"
+                )
+            }
+            if !place.isRemote { checkClock(state) }
+            examineRegions(state, reader)
+        } catch {
+            let failure = Failure(error)
+            note(.fail, "data file", failure.message, failure.next.map { "Run: \($0)" }, failure.status)
+        }
+    }
+}

@@ -1,0 +1,232 @@
+import Holdfast
+import Logging
+import Platform
+import TextFormats
+
+/// The store of a replay, which is open during each operation and closed during long waits, so that other processes can
+/// use it.
+///
+/// While a service has the store open, the operations go to that service.
+///
+/// Only one task changes the store. Other tasks read it with ``queueStatistics()``, which needs no lock.
+final class TransientStore: ReplayQueues {
+    private struct State: Sendable {
+        /// Kept while the store is closed, because it still gives the store's time.
+        var store: StoreAccess
+        var isOpen = true
+        /// The epoch when the last batch was read.
+        var epoch: UInt64
+        /// The time of the last heartbeat; nil if it failed or caused an event.
+        var heardAt: Int64?
+        /// When the store was last opened or closed.
+        var since = System.monotonicNanoseconds
+    }
+
+    let signal = QueueSignal()
+    let heartbeats = QueueSignal()
+    let board = ConsumerRegistry()
+    let region: RegionID
+    /// These two settings are read once, when the replay begins.
+    let regions: [RegionID]
+    let suspectAfterMilliseconds: Int64
+    /// The path on the command line.
+    private let given: String
+    /// The lock of the process that sends to the region; nil where no lock file can be created, so the store must stay
+    /// open during sends.
+    private let sending: FileLock?
+    private let state: Lock<State>
+
+    /// The store is closed for waits of at least this many milliseconds.
+    private static let waitMilliseconds: Int64 = 20
+    /// During a send to a region that failed before, the store is closed after this many milliseconds.
+    private static let sendMilliseconds: Int64 = 200
+    /// After this many milliseconds, the store is closed at the next wait or send, however short it is, and during any send that takes so long.
+    private static let heldMilliseconds: UInt64 = 1000
+    /// The store stays closed for at least this many milliseconds.
+    private static let freeMilliseconds: UInt64 = 100
+    /// How often to read a queue that other processes can change.
+    private static let readMilliseconds: Int64 = 250
+
+    /// Opens the store at the path on the command line, to send to a region.
+    ///
+    /// Waits while another process has the store.
+    static func open(_ given: String, _ region: RegionID) async throws -> TransientStore {
+        let path = StoreLocation(given).store
+        // Find an unknown region before waiting for the store.
+        _ = try queueStatistics(at: path, region)
+        let store = try await open(given)
+        do {
+            let sending = try takeSending(path, region)
+            // This fails at once if the service sends to the region itself.
+            let epoch = store.isOwn ? nil : try await store.head(of: region, entriesMax: 0, bytesMax: 0).epoch
+            let machine = try await store.state().machine
+            return TransientStore(
+                region,
+                sending,
+                machine.configuration,
+                State(store: store, epoch: epoch ?? machine.epoch)
+            )
+        } catch {
+            await store.close()
+            throw (error as? HoldfastError)?.at(path) ?? error
+        }
+    }
+
+    private init(_ region: RegionID, _ sending: FileLock?, _ configuration: FailoverConfiguration, _ state: State) {
+        (given, self.region, self.sending, self.state) = (state.store.path, region, sending, Lock(state))
+        (regions, suspectAfterMilliseconds) = (configuration.regions, configuration.suspectAfterMilliseconds)
+    }
+
+    /// The directory with the store's files.
+    var path: String { StoreLocation(given).store }
+
+    /// The epoch when the last batch was read.
+    var epoch: UInt64 { state.withLock(\.epoch) }
+
+    /// The numbers of the queue as of the last commit of any process.
+    func queueStatistics() throws(HoldfastError) -> QueueStatistics { try Self.queueStatistics(at: path, region) }
+
+    private static func queueStatistics(at path: String, _ region: RegionID) throws(HoldfastError) -> QueueStatistics {
+        try StoreReader.open(path).withSnapshot(at: region) { _, row in QueueStatistics(region, row) }
+    }
+
+    /// Closes the store at the end of the replay.
+    func close() async {
+        let now = state.withLock { $0 }
+        if now.isOpen { await now.store.close() }
+        guard let sending, !FileSystem.hasLeft(Self.lockPath(path, region), sending.identity) else { return }
+        // Remove the file while the lock is held. A process that waits for the lock then finds that the file is gone,
+        // and creates another.
+        try? FileSystem.remove(Self.lockPath(path, region))
+    }
+
+    // MARK: Opening and closing
+
+    /// Opens the store if necessary; use the result before the next wait, which can close the store.
+    private func opened() async throws(HoldfastError) -> StoreAccess {
+        let now = state.withLock { $0 }
+        if now.isOpen { return now.store }
+        let free = (System.monotonicNanoseconds - now.since) / 1_000_000
+        if free < Self.freeMilliseconds { try? await Task.sleep(for: .milliseconds(Self.freeMilliseconds - free)) }
+        let store = try await Self.open(given)
+        state.withLock { $0 = State(store: store, epoch: $0.epoch) }
+        return store
+    }
+
+    /// Opens the store after the processes that are already waiting for it.
+    ///
+    /// Signals do not end this wait, because the replay handles them and finishes a send first.
+    private static func open(_ path: String) async throws(HoldfastError) -> StoreAccess {
+        try await StoreAccess(path, endsBySignals: false)
+    }
+
+    /// Closes the store; a connection to a service stays open, because it blocks no other process.
+    private func letGo() async {
+        let now = state.withLock { $0 }
+        guard now.isOpen, now.store.isOwn else { return }
+        await now.store.close()
+        state.withLock { state in
+            state.isOpen = false
+            state.since = System.monotonicNanoseconds
+        }
+    }
+
+    func withStoreReleased<Value: Sendable>(_ part: ReplayPart, _ body: () async -> Value) async -> Value {
+        let now = state.withLock { $0 }
+        guard now.isOpen else { return await body() }
+        let isHeldLong = (System.monotonicNanoseconds - now.since) / 1_000_000 >= Self.heldMilliseconds
+        switch part {
+        case .wait(let milliseconds):
+            if isHeldLong || milliseconds >= Self.waitMilliseconds { await letGo() }
+        case .send where sending == nil: break
+        case .send(let hasFailed):
+            if isHeldLong { await letGo() }
+            guard !isHeldLong else { break }
+            // This task is cancelled when the send ends.
+            async let _: Void = letGo(after: hasFailed ? Self.sendMilliseconds : Int64(Self.heldMilliseconds))
+            return await body()
+        }
+        return await body()
+    }
+
+    private func letGo(after milliseconds: Int64) async {
+        guard (try? await Task.sleep(for: .milliseconds(milliseconds))) != nil else { return }
+        await letGo()
+    }
+
+    // MARK: The lock for sending
+
+    static func lockPath(_ path: String, _ region: RegionID) -> String { "\(path)/replay-\(region).lock" }
+
+    /// Locks the region for this process, so that no other process sends to it while the store is closed.
+    ///
+    /// Returns nil where no lock file can be created, for example on a full disk.
+    private static func takeSending(_ path: String, _ region: RegionID) throws -> FileLock? {
+        let file = lockPath(path, region)
+        while let attempt = try? FileLock.attempt(file, beside: path + "/" + DataFile.name) {
+            guard case .held(let lock) = attempt else {
+                throw Failure(
+                    .inUse,
+                    code: "replayerActive",
+                    "Another 'holdfast replay' is already sending to region '\(region)' from this store. This one "
+                        + "sent nothing.",
+                    next: "holdfast queues \(shellQuoted(path))"
+                )
+            }
+            // The last holder may have removed the file since it was opened here.
+            if !FileSystem.hasLeft(file, lock.identity) { return lock }
+        }
+        return nil
+    }
+}
+
+// MARK: Access for the replay service
+
+extension TransientStore {
+    var ownStore: ReplayStore? { nil }
+    var logger: Logger { .silent }
+    var source: any TimeSource { SystemTime() }
+    var now: Timestamp { state.withLock(\.store).now }
+
+    func read<Value: Sendable>(
+        _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
+    ) async throws(HoldfastError) -> Value {
+        let now = state.withLock { $0 }
+        return now.isOpen ? try await now.store.read(body) : try StoreReader.open(path).withSnapshot(body)
+    }
+
+    func readHead(
+        _ region: RegionID,
+        from position: UInt64?,
+        entriesMax: Int,
+        bytesMax: Int
+    ) async throws(HoldfastError) -> ReplayStore.Head {
+        let head = try await opened().head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax)
+        state.withLock { $0.epoch = head.epoch }
+        return head
+    }
+
+    func change(of region: RegionID, after version: UInt64) async {
+        // Other processes change the store too, without a signal to this process.
+        await signal.wait(for: region, after: version, atMost: Self.readMilliseconds)
+    }
+
+    func execute(
+        _ command: FailoverCommand,
+        adding puts: [Int]
+    ) async throws(HoldfastError) -> FailoverOutcome {
+        defer { signal.wakeAll() }
+        return try await opened().execute(command, ["rowBytes": puts.isEmpty ? nil : puts])
+    }
+
+    func heard(from region: RegionID) async {
+        heartbeats.wake(region)
+        // Do not open the store for this: other processes may use it while this one waits.
+        let (now, time) = (state.withLock { $0 }, System.elapsedMilliseconds)
+        // Each heartbeat makes the next commit write another page, and a region can get thousands of batches a second.
+        guard now.isOpen, now.heardAt.map({ time - $0 >= FailoverState.behindMilliseconds }) ?? true else { return }
+        // Ignore an error: the entries have arrived, and the next delivery tries again.
+        let events = try? await now.store.execute(.heartbeat(region)).events
+        state.withLock { $0.heardAt = events?.isEmpty == true ? time : nil }
+    }
+}
