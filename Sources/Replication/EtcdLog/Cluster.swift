@@ -2,10 +2,9 @@
 internal import EtcdProtocol
 internal import GRPCNIOTransportHTTP2Posix
 internal import NIOPosix
-private import Platform
+internal import Platform
 internal import ReplayStore
 internal import SwiftProtobuf
-internal import Synchronization
 
 /// The members of an etcd cluster; requests go to one of them until it stops answering.
 final class Cluster: Sendable {
@@ -25,7 +24,7 @@ final class Cluster: Sendable {
     private let slots: AsyncSemaphore
     private let tokens: Tokens?
     private let connect: @Sendable (Endpoint) -> Connection
-    private let state: Mutex<State>
+    private let state: Lock<State>
 
     init(_ configuration: EtcdConfiguration, _ logging: EtcdLogging) throws(HoldfastError) {
         try configuration.check()
@@ -44,7 +43,7 @@ final class Cluster: Sendable {
         self.logging = logging
         slots = AsyncSemaphore(configuration.requestsMax)
         tokens = configuration.credentials.map { Tokens($0) }
-        state = Mutex(State(members: Members(configured)))
+        state = Lock(State(members: Members(configured)))
     }
 
     /// The member that receives the requests.

@@ -6,6 +6,7 @@ internal import NIOCore
 internal import ReplayStore
 internal import SwiftProtobuf
 internal import Synchronization
+internal import Platform
 
 /// The gRPC client of one member.
 ///
@@ -36,7 +37,7 @@ final class Connection: Sendable {
     let endpoint: Endpoint
     private let tls: EtcdConfiguration.TLS?
     private let loop: any EventLoop
-    private let state = Mutex(State())
+    private let state = Lock(State())
 
     init(_ endpoint: Endpoint, tls: EtcdConfiguration.TLS?, on loop: any EventLoop) {
         self.endpoint = endpoint

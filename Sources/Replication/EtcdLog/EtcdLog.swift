@@ -4,7 +4,7 @@ internal import FoundationEssentials
 public import Logging
 public import RaftApply
 public import ReplayStore
-internal import Synchronization
+internal import Platform
 
 /// A replicated log on an etcd cluster.
 ///
@@ -21,7 +21,7 @@ public final class EtcdLog: ReplicatedLog {
     let cluster: Cluster
     let keys: LogKeys
     /// The lease of an ended leadership that could not be revoked, because no member answered.
-    let unrevoked = Mutex<Int64?>(nil)
+    let unrevoked = Lock<Int64?>(nil)
 
     /// Creates a log; it connects at the first call.
     ///

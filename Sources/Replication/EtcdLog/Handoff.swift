@@ -1,5 +1,5 @@
 #if Etcd
-internal import Synchronization
+internal import Platform
 
 /// Hands elements from one task to another.
 ///
@@ -22,7 +22,7 @@ final class Handoff<Element: Sendable>: Sendable {
         case ended
     }
 
-    private let state = Mutex(State())
+    private let state = Lock(State())
     private let join: Join
 
     init(joining join: @escaping Join = { _, _ in nil }) { self.join = join }

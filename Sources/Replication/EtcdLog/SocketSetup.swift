@@ -1,7 +1,7 @@
 #if Etcd
 internal import NIOCore
 internal import NIOSSL
-internal import Synchronization
+internal import Platform
 
 /// Prepares each new socket of a member's gRPC client.
 final class SocketSetup: Sendable {
@@ -14,7 +14,7 @@ final class SocketSetup: Sendable {
     /// The library itself waits after a failed connection, but not after one that ended when it was ready.
     private static let pause = TimeAmount.milliseconds(100)
 
-    private let next = Mutex(NIODeadline.now())
+    private let next = Lock(NIODeadline.now())
 
     /// Adds the handlers, and sets the options; the connection begins afterwards.
     func prepare(_ channel: any Channel) -> EventLoopFuture<Void> {

@@ -1,5 +1,3 @@
-internal import Synchronization
-
 /// A limited number of slots; tasks wait for a free one, and get it in order.
 package final class AsyncSemaphore: Sendable {
     private struct State {
@@ -22,11 +20,11 @@ package final class AsyncSemaphore: Sendable {
         }
     }
 
-    private let state: Mutex<State>
+    private let state: Lock<State>
 
     package init(_ count: Int) {
         precondition(count > 0, "\(count) slots")
-        state = Mutex(State(free: count))
+        state = Lock(State(free: count))
     }
 
     /// Runs `body` while holding a slot.

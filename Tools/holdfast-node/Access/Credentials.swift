@@ -2,7 +2,7 @@
 import ArgumentParser
 import Logging
 import NIOSSL
-import Synchronization
+import Platform
 import TextFormats
 import ServerAPI
 
@@ -61,7 +61,7 @@ final class Credentials: Sendable {
     private let paths: [String: String]
     private let tokensPath: String?
     private let host: String?
-    private let content: Mutex<Content>
+    private let content: Lock<Content>
 
     /// Reads the files.
     ///
@@ -78,7 +78,7 @@ final class Credentials: Sendable {
         if let problem = content.tokensProblem { throw Fault(problem) }
         _ = try content.files.client()
         if let host { (content.server, content.peerProblem) = try content.files.verifiedServer(as: host) }
-        self.content = Mutex(content)
+        self.content = Lock(content)
     }
 
     /// For the next client; nil without TLS.

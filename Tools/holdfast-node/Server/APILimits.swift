@@ -1,5 +1,5 @@
 #if Server
-import Synchronization
+import Platform
 import ServerAPI
 
 /// The limits of the HTTP server.
@@ -48,7 +48,7 @@ struct APILimits: Sendable {
 /// The size of all bodies in memory.
 final class BodyMemory: Sendable {
     private let limits: APILimits
-    private let used = Mutex(0)
+    private let used = Lock(0)
 
     init(_ limits: APILimits) { self.limits = limits }
 

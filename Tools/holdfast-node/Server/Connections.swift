@@ -8,7 +8,6 @@ import NIOHTTP1
 import NIOSSL
 import Platform
 import ReplayStore
-import Synchronization
 import ServerAPI
 
 /// Prepares each connection for HTTP/1.1, with the newest certificate.
@@ -50,7 +49,7 @@ final class Connections: Sendable {
 
     let limits: APILimits
     let ending = QueueSignal()
-    private let channels = Mutex<[ObjectIdentifier: any Channel]>([:])
+    private let channels = Lock<[ObjectIdentifier: any Channel]>([:])
 
     init(_ limits: APILimits) { self.limits = limits }
 

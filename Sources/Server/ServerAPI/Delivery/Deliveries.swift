@@ -1,7 +1,6 @@
 internal import Holdfast
 package import Logging
 internal import Platform
-internal import Synchronization
 internal import TextFormats
 
 /// The results of this process's sends to each region, for the log, the metrics and the status.
@@ -42,7 +41,7 @@ package final class Deliveries: Sendable {
         var logged: (position: UInt64, isAlone: Bool, at: Int64)?
     }
 
-    private let regions = Mutex<[RegionID: Region]>([:])
+    private let regions = Lock<[RegionID: Region]>([:])
     /// The regions to which this process sends while it leads.
     let receivers: Receivers
     private let logger: Logger
