@@ -1,6 +1,6 @@
 """receiver.py DATABASE PORT: applies a queue to a SQLite database, with compression and pipelining.
 
-It implements Sources/Holdfast/Holdfast.docc/DeliveryProtocol.md, and needs the package zstandard."""
+It implements Documentation/DeliveryProtocol.md, and needs the package zstandard."""
 
 import base64
 import http.server

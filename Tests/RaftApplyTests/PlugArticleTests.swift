@@ -6,7 +6,7 @@ import Testing
 @Suite("The article Plug into your Raft", .throttled) struct PlugArticleTests {
     private static func article() throws -> String {
         try String(
-            contentsOf: Tool.source("Sources/Replication/RaftApply/RaftApply.docc/PlugIntoYourRaft.md"),
+            contentsOf: Tool.source("Documentation/PlugIntoYourRaft.md"),
             encoding: .utf8
         )
     }

@@ -125,7 +125,7 @@ public enum Tool {
     ///
     /// The rows about a replica come after them, and belong to `holdfast-node`.
     public static func metricRows() throws -> [Substring] {
-        let article = try String(contentsOf: source("Sources/Holdfast/Holdfast.docc/Metrics.md"), encoding: .utf8)
+        let article = try String(contentsOf: source("Documentation/Metrics.md"), encoding: .utf8)
         let end = article.range(of: "\n`holdfast-node` has")?.lowerBound ?? article.endIndex
         return article[..<end].split(separator: "\n").filter { $0.hasPrefix("| `holdfast_") }
     }

@@ -13,7 +13,7 @@ public protocol DeploymentController: Sendable {
     ///
     /// ``RegionFailoverController/plan()`` says which region that is, and what it lacks. Outstanding writes and dead
     /// letters do not prevent a promotion: ``Promotion/pending`` has their number. With leases, the call first waits
-    /// until those of the old primary have ended: <doc:Leases>.
+    /// until those of the old primary have ended: `Documentation/Leases.md`.
     ///
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
@@ -75,7 +75,7 @@ public protocol DeploymentController: Sendable {
 
     /// Replaces the live acting primary with a live secondary, once that has received every write.
     ///
-    /// This works under load, while a replay sends the region's queue: see <doc:Leases>. Without leases and without such a
+    /// This works under load, while a replay sends the region's queue: see `Documentation/Leases.md`. Without leases and without such a
     /// replay, the queue must be empty.
     ///
     /// Without leases, dead letters do not prevent this, although the region has not received them: ``Promotion/pending`` has their

@@ -10,7 +10,7 @@ public import ReplayStore
 /// change survives a crash of the process, a crash of the system and a power loss. When it throws, nothing has changed,
 /// unless the error says that the outcome is unknown. Concurrent calls share a transaction.
 ///
-/// While it is open, the controller takes commands from the tool and from other programs: see <doc:ControlSocket>.
+/// While it is open, the controller takes commands from the tool and from other programs: see `Documentation/ControlSocket.md`.
 ///
 /// Use one controller for each deployment. Two controllers without a common replicated log are two deployments, each
 /// with its own primary: see the article "Failover".

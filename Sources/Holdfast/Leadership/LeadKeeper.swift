@@ -10,7 +10,7 @@ public import ServiceLifecycle
 /// Keeps the lease of one process, and lets it write only while its region leads.
 ///
 /// Run ``run()`` in each process that can accept writes, in all regions, and wrap each write in
-/// ``write(waitMilliseconds:_:)``. Its requests are the region's heartbeats too. See <doc:Leases>.
+/// ``write(waitMilliseconds:_:)``. Its requests are the region's heartbeats too. See `Documentation/Leases.md`.
 public final class LeadKeeper: Sendable {
     private struct State: Sendable {
         /// The last answer; nil before the first one.

@@ -16,7 +16,7 @@ private import Zstd
 /// ```
 ///
 /// The order also holds across restarts, and with several processes behind a load balancer: a process refuses a batch whose
-/// predecessor it has not applied itself, and the sender then sends one batch at a time. See <doc:DeliveryProtocol>.
+/// predecessor it has not applied itself, and the sender then sends one batch at a time. See `Documentation/DeliveryProtocol.md`.
 public final class BatchReceiver: Sendable {
     /// The HTTP response to a batch.
     public struct Response: Sendable, Hashable {

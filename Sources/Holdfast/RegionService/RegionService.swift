@@ -12,7 +12,7 @@ public import ServiceLifecycle
 ///
 /// In each region it keeps the lease, and moves the writes of your ``OutboxTable`` to the queues. In the region with the
 /// store it also runs the controller with its socket, sends the queues, and readmits regions that are back. An outbox is
-/// safe only for writes that can be applied in any order: see <doc:Outbox>. For all others, use ``ReplicatedDatabase``.
+/// safe only for writes that can be applied in any order: see `Documentation/Outbox.md`. For all others, use ``ReplicatedDatabase``.
 public final class RegionService: Sendable {
     /// Runs a statement in your database as a transaction of its own, and returns the first column of its rows as text.
     ///

@@ -87,7 +87,7 @@ public struct ReplayStatus: Sendable, Hashable {
 /// Sends each region the entries of its queue.
 ///
 /// Every region gets its entries in order. A closure gets one batch at a time. With `HTTPSink`, batches grow while there is
-/// a backlog, and several are in flight if the receiver keeps their order: see <doc:DeliveryProtocol>.
+/// a backlog, and several are in flight if the receiver keeps their order: see `Documentation/DeliveryProtocol.md`.
 ///
 /// A batch is acknowledged when its sink returns, and
 /// counts as a heartbeat of the region. If a send fails or times out, it is repeated after a random wait that grows with

@@ -12,7 +12,7 @@ public import ServiceLifecycle
 ///
 /// You supply one function that applies a write, and a connection for it. A write reaches the store before its
 /// transaction commits in the primary, and every other region applies the same writes in the same order. So a confirmed
-/// write is never lost or undone by a failover. See <doc:ThreeRegions> and <doc:WriteAhead>.
+/// write is never lost or undone by a failover. See `Documentation/ThreeRegions.md` and `Documentation/WriteAhead.md`.
 ///
 /// ```swift
 /// let replicated = ReplicatedDatabase(region, controller: link, connection: query) { write in

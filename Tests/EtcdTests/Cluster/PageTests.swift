@@ -9,7 +9,7 @@ struct PageTests {
     /// The commands of a chapter.
     private func commands(_ chapter: String) throws -> String {
         let page = try String(
-            contentsOf: Tool.source("Sources/Replication/RaftApply/RaftApply.docc/RunOnEtcd.md"),
+            contentsOf: Tool.source("Documentation/RunOnEtcd.md"),
             encoding: .utf8
         )
         let start = try #require(page.range(of: "\n## \(chapter)\n"))

@@ -263,7 +263,7 @@ import TextFormats
 
     @Test("the article names each request with each of its members") func article() throws {
         let text = try String(
-            contentsOf: Tool.source("Sources/Holdfast/Holdfast.docc/ControlSocket.md"),
+            contentsOf: Tool.source("Documentation/ControlSocket.md"),
             encoding: .utf8
         )
         for (kind, names) in ControlOperation.all.mapValues(\.members) {

@@ -4,7 +4,6 @@ import Testing
 
 @Suite("The alert rules for Prometheus", .throttled) struct AlertRuleTests {
     private static let tests = ["Tests/Alerts/incidents.yml", "Tests/Alerts/constructed.yml"]
-    private static let catalogs = ["Sources/Holdfast/Holdfast.docc", "Sources/Replication/RaftApply/RaftApply.docc"]
 
     private func text(_ path: String) throws -> String { try String(contentsOf: Tool.source(path), encoding: .utf8) }
 
@@ -23,9 +22,8 @@ import Testing
             let name = alert.prefix { $0 != "\n" }
             #expect(tests.contains(#"alertname=\"\#(name)\""#), "no test has \(name)")
             let page = try #require(alert.firstMatch(of: /page: (\w+\.md)(?:#(\S+))?/), "\(name)").output
-            let article = Self.catalogs.compactMap { try? text("\($0)/\(page.1)") }
-            let chapter = "\n## " + (page.2 ?? "overview").replacing("-", with: " ") + "\n"
-            #expect(article.joined().lowercased().contains(chapter), "\(name) names \(page.0)")
+            let anchors = try MarkdownPage(Tool.source("Documentation/\(page.1)")).anchors
+            #expect(page.2.map { anchors.contains(String($0)) } ?? true, "\(name) names \(page.0)")
         }
     }
 }

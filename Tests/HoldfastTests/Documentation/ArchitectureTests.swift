@@ -8,10 +8,10 @@ import Testing
     private let files: [String: String]
 
     init() throws {
-        let path = "Sources/Holdfast/Holdfast.docc/Architecture.md"
+        let path = "Documentation/Architecture.md"
         article = try String(contentsOf: Tool.source(path), encoding: .utf8)
         var files: [String: String] = [:]
-        for folder in ["Sources", "Tools", "Tests"] {
+        for folder in ["Sources", "Tools", "Tests", "Documentation"] {
             for file in try FileManager.default.subpathsOfDirectory(atPath: Tool.source(folder).path) {
                 files["\(folder)/\(file)"] = URL(fileURLWithPath: file).lastPathComponent
             }

@@ -4,7 +4,7 @@ import Testing
 
 @Suite("The table of tests in the article Testing", .throttled) struct CitationTests {
     @Test("every row of the table names existing suites") func suites() throws {
-        let article = try String(contentsOf: Tool.source("Sources/Holdfast/Holdfast.docc/Testing.md"), encoding: .utf8)
+        let article = try String(contentsOf: Tool.source("Documentation/Testing.md"), encoding: .utf8)
         let table = try #require(article.range(of: "| when this happens | you have | shown by |\n|---|---|---|\n"))
         let rows = article[table.upperBound...].split(separator: "\n", omittingEmptySubsequences: false)
             .prefix { $0.hasPrefix("|") }

@@ -57,7 +57,7 @@ import Testing
     }
 
     @Test("the dashboard is valid JSON, and uses only metrics of the table") func dashboard() throws {
-        let url = Tool.source("Sources/Holdfast/Holdfast.docc/Resources/grafana-dashboard.json")
+        let url = Tool.source("Packaging/grafana-dashboard.json")
         let parsed = try JSONSerialization.jsonObject(with: try Data(contentsOf: url)) as? [String: Any]
         let panels = try #require(parsed?["panels"] as? [[String: Any]])
         let table = try Self.table()

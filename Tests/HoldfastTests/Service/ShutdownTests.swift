@@ -38,7 +38,7 @@ import Testing
     @Test("the example is the same as in the article") func article() throws {
         func text(_ path: String) throws -> String { try String(contentsOf: Tool.source(path), encoding: .utf8) }
         let example = try text("Examples/ReplayingService/ReplayingService.swift")
-        #expect(try text("Sources/Holdfast/Holdfast.docc/Replaying.md").contains("```swift\n\(example)```\n"))
+        #expect(try text("Documentation/Replaying.md").contains("```swift\n\(example)```\n"))
     }
 
     @Test(
