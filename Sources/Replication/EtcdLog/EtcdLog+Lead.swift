@@ -5,7 +5,7 @@ internal import GRPCCore
 public import RaftApply
 internal import ReplayStore
 internal import SwiftProtobuf
-internal import Synchronization
+internal import Platform
 
 extension EtcdLog {
     /// Waits until this member leads, and then runs `body`.
