@@ -262,8 +262,8 @@ enum FormatTargets {
         seeds: {
             let directory = try TemporaryDirectory()
             try Fixture(name: "removed").copy(to: directory.appending("store"))
-            let kept = try StoreReader.open(directory.appending("store")).withSnapshot { (view) throws(HoldfastError) in
-                try view.retainedChanges()
+            let kept = try StoreReader.open(directory.appending("store")).withSnapshot { view in
+                view.retainedChanges()
             }
             return kept.rows.map { [UInt8($0.key.count)] + $0.key + $0.fields }
         },
