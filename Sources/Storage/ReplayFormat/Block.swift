@@ -1,7 +1,7 @@
 package import Bytes
 package import RegionFailover
 
-/// The header of a block, which stands before its frame.
+/// The header of a block, which precedes its frame.
 package struct BlockHeader: Sendable, Hashable {
     /// Whether the frame is a zstd frame; otherwise it is the content itself.
     package var isCompressed: Bool
@@ -14,7 +14,7 @@ package struct BlockHeader: Sendable, Hashable {
     package var store: StoreID
     package var queue: UInt32
     package var firstPosition: UInt64
-    /// The chain's digest before the block's first entry.
+    /// The digest of the hash chain before the block's first entry.
     package var chainBefore: Hash128
     /// When the first entry that is not skipped was appended.
     package var firstEnqueuedAt: Timestamp
@@ -104,10 +104,10 @@ extension BlockHeader {
         output.append(bigEndian: XXH3.hash64(output.span))
     }
 
-    /// Verifies a block's checksum and its place, and reads its header.
+    /// Verifies a block's checksum and its location (store, queue and position), and reads its header.
     ///
-    /// `firstPosition`: The position in the block's key; nil to accept the position in the header.
-    /// Throws: ``FormatError`` if a bit is wrong, or if the block belongs to another store, queue or position.
+    /// `firstPosition`: The position in the block's key; nil to accept the position in the header. Throws:
+    /// ``FormatError`` if the checksum does not match, or if the block belongs to another store, queue or position.
     package init(
         verifying block: Span<UInt8>,
         store: StoreID,
@@ -122,7 +122,7 @@ extension BlockHeader {
         }
     }
 
-    /// Verifies a block's checksum and reads its header, but does not check its place.
+    /// Verifies a block's checksum and reads its header, but does not check its location.
     package init(verifying block: Span<UInt8>) throws(FormatError) {
         guard block.count >= Self.fixedSize + Self.checksumSize else {
             throw FormatError("a block of \(block.count) bytes is too short")

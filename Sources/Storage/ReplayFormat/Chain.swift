@@ -1,7 +1,9 @@
 package import Bytes
 package import RegionFailover
 
-/// The digest over all entries that a queue ever accepted: d(n) = XXH3-128(d(n-1), canonical bytes of entry n).
+/// A hash chain over all entries that a queue has ever accepted.
+///
+/// The digest after entry n is d(n) = XXH3-128(d(n-1), canonical bytes of entry n).
 package struct Chain: Sendable {
     /// The digest after the last entry that was added, or the initial digest.
     package private(set) var digest: Hash128
@@ -49,7 +51,7 @@ package struct Chain: Sendable {
         return digest
     }
 
-    /// The same for entries that differ only in sequence, key and value: the rest is written only once.
+    /// A fast path for entries that differ only in sequence, key and value, which encodes the shared fields once.
     private func digest(afterAlike entries: FrameEntries, _ output: inout OutputSpan<UInt8>) -> Hash128 {
         let columns = entries.columns
         let content = entries.content.span

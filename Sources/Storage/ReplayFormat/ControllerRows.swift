@@ -87,7 +87,7 @@ package enum ControllerRows {
         return bytes
     }
 
-    /// Reads both.
+    /// Decodes the lease duration and the lease record.
     package static func leases(decoding fields: Span<UInt8>) throws(FormatError) -> (Int64?, LeaseRecord) {
         var reader = ByteReader(fields)
         var record = LeaseRecord()

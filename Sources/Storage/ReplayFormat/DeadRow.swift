@@ -1,7 +1,7 @@
 private import Bytes
 package import RegionFailover
 
-/// A dead letter: a write that its region refused, set aside so that later writes can go on; a row of a table `dead`.
+/// A row of a `dead` table: a dead letter, which is a rejected write that was set aside so that replay can continue.
 ///
 /// The key is the position that the write had in the queue.
 package struct DeadRow: Sendable, Hashable {

@@ -13,9 +13,10 @@ package struct DepartureLog: Sendable, Hashable {
         case uncertain = 0
         case dropped, expired, discarded, deleted, drained, moved, retried
 
-        /// The most runs after one with this reason was added.
+        /// The maximum number of runs to keep after adding one with this reason.
         ///
-        /// A service can drop or drain entries in every transaction, each of which writes the whole row.
+        /// The limit is lower for reasons that can occur in every transaction, because each change rewrites the whole
+        /// row.
         fileprivate var runsMax: Int { [.dropped, .expired, .drained].contains(self) ? 256 : DepartureLog.runsMax }
     }
 

@@ -1,10 +1,10 @@
 internal import RegionFailover
 
 extension FrameColumns {
-    /// The sizes of the keys and values, if `writes` differ only in them, and in their sequences, which rise by one;
-    /// nil otherwise.
+    /// Returns the key and value sizes if `writes` are uniform, and nil otherwise.
     ///
-    /// Most frames are like this. One pass shows it, while a pass for each column takes twice the instructions.
+    /// Writes are uniform ("alike") if they have consecutive sequences and otherwise differ only in key and value. Most
+    /// frames are uniform, and detecting that in one pass takes half the instructions of a pass per column.
     static func sizes(
         ofAlike writes: Span<OutstandingWrite>,
         enqueuedAt times: Span<Timestamp>
@@ -26,7 +26,7 @@ extension FrameColumns {
         )
     }
 
-    /// The columns of writes that are alike; the places follow when the content is written.
+    /// Creates the columns of uniform writes; the string offsets are filled in when the content is encoded.
     init(alike writes: Span<OutstandingWrite>, at time: Timestamp) {
         self.init(count: writes.count)
         origins = [writes[0].origin]
@@ -35,7 +35,7 @@ extension FrameColumns {
         times = Numbers(first: UInt64(bitPattern: time.milliseconds))
     }
 
-    /// The columns of any writes, each with its time; the places follow when the content is written.
+    /// Creates the columns of arbitrary writes; the string offsets are filled in when the content is encoded.
     init(_ writes: Span<OutstandingWrite>, enqueuedAt times: Span<Timestamp>) {
         self.init(count: writes.count)
         readOrigins(writes)

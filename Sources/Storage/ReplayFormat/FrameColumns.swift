@@ -1,9 +1,9 @@
 internal import Bytes
 internal import RegionFailover
 
-/// The entries of a frame as columns, and the places of their bytes in the frame's content.
+/// The entries of a frame in columnar form, with the offsets of their byte strings in the frame's content.
 ///
-/// In most columns, the numbers rise by a constant step. Then only the first number and the step are stored.
+/// Most columns are arithmetic sequences, for which only the first value and the step are stored.
 struct FrameColumns: Sendable {
     /// A number for each entry.
     struct Numbers: Sendable {
@@ -32,7 +32,7 @@ struct FrameColumns: Sendable {
     var deletes: [Bool] = []
     /// Each entry's timestamp; empty if no entry has one.
     var timestamps: [Timestamp?] = []
-    /// The places of the entries' byte strings in the content.
+    /// The offsets of the entries' byte strings in the content.
     var clocks, keys, values: StringPlaces
 
     init(count: Int) {
@@ -74,7 +74,7 @@ struct FrameColumns: Sendable {
 }
 
 extension StringPlaces {
-    /// The places of `count` strings with these sizes, which must be shorter than 4 GiB together.
+    /// The offsets of `count` strings with these sizes, which must be shorter than 4 GiB together.
     init(_ count: Int, _ sizes: FrameColumns.Numbers) {
         if sizes.all.isEmpty, sizes.step == 0 {
             self.init(count, each: UInt32(sizes.first))

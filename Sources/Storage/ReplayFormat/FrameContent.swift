@@ -3,8 +3,8 @@ package import RegionFailover
 
 /// The uncompressed content of a block: up to 256 entries, stored as columns, without their positions.
 ///
-/// Without positions, it can be built before its place in a queue is known, and stored in several queues. The article
-/// "On-disk format" describes the bytes.
+/// Because it contains no positions, a frame can be encoded before its position is known, and the same frame can be
+/// stored in several queues. The article "On-disk format" describes the bytes.
 package enum FrameContent {
     /// The most entries in one frame.
     package static let entriesMax = 256

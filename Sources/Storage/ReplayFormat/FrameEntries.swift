@@ -1,7 +1,7 @@
 private import Bytes
 package import RegionFailover
 
-/// The entries of one frame: its content, and the place of each entry in it.
+/// The entries of one frame: its content, and the offset of each entry in it.
 ///
 /// Access to the fields of an entry copies nothing; ``write(_:)`` returns a copy.
 package struct FrameEntries: Sendable {

@@ -1,6 +1,6 @@
 private import Bytes
 
-/// What the data file stores about its journal: the row `journal` of the table `superblock`.
+/// The row `journal` of the table `superblock`, which records how much of the journal has been checkpointed.
 package struct JournalMetadata: Sendable, Hashable {
     /// The identity of the journal, which distinguishes its files from those of an earlier journal.
     package struct ID: Sendable, Hashable {
@@ -13,7 +13,7 @@ package struct JournalMetadata: Sendable, Hashable {
         }
     }
 
-    /// The journal with the records after ``record``; nil if there is no journal, and the data file is complete.
+    /// The journal that holds the records after ``record``; nil if there is none and the data file is complete.
     package var id: ID?
     /// The number of the last record that is in the data file.
     package var record: UInt64

@@ -1,6 +1,6 @@
 private import Bytes
 
-/// Who has changed the acting primary or removed entries, and why.
+/// Who changed the acting primary or removed entries, and why.
 package struct LeadCause: Sendable, Hashable {
     /// The maximum length of ``caller`` and of ``reason``, in UTF-8 bytes.
     package static let bytesMax = 255

@@ -78,10 +78,10 @@ package struct LostRow: Sendable, Hashable {
 }
 
 extension LostRow {
-    /// Whether the row stands for a gap that an operator has cut into the queue.
+    /// Whether the row records a gap that an operator made by removing entries from the queue.
     ///
-    /// If exactly the entries of a ``Reason/parked`` row are discarded later, the new row has the same key. It then keeps
-    /// the anchor, which marks it as the record of the gap.
+    /// If exactly the entries of a ``Reason/parked`` row are discarded later, the new row has the same key. It then
+    /// keeps the anchor, which marks it as the record of the gap.
     package var isRemoval: Bool { reason == .deleted || reason == .parked || reason == .discarded && anchor != .zero }
 
     /// Whether the row explains why no block has its positions.

@@ -1,8 +1,9 @@
 public import RegionFailover
 
-/// A write without an identity: the store numbers it when it queues it.
+/// A write without an identity, to which the store assigns one when it is queued.
 ///
-/// Use it if you have no log that numbers your writes.
+/// Use this type if you have no log that numbers your writes. Because each append assigns new identities, retrying an
+/// append whose outcome is unknown can queue the write twice. Use ``OutstandingWrite`` for idempotent appends.
 public struct NewWrite: Sendable, Hashable {
     /// The key that the write changes; at most ``OutstandingWrite/keySizeMax`` bytes.
     public var key: [UInt8]
@@ -12,7 +13,7 @@ public struct NewWrite: Sendable, Hashable {
     public var value: [UInt8]
     /// When the write was made, for receivers that resolve conflicts by time; nil if unknown.
     public var timestamp: Timestamp?
-    /// Other data for receivers that resolve conflicts; at most ``OutstandingWrite/clockSizeMax`` bytes.
+    /// Opaque data for conflict resolution, such as a vector clock; at most ``OutstandingWrite/clockSizeMax`` bytes.
     public var clock: [UInt8]
 
     package init(
@@ -40,12 +41,12 @@ public struct NewWrite: Sendable, Hashable {
 }
 
 extension WriteIdentity {
-    /// How far apart the sequences begin that are given in two successive milliseconds.
+    /// The number of sequences that are reserved for each millisecond.
     package static let sequencesPerMillisecond: UInt64 = 1024
 
-    /// The first sequence for new writes at a time, above all that were given before that time.
+    /// The first sequence for writes that are numbered at `now`, which exceeds all those assigned earlier.
     ///
-    /// It stays below 2^53 until the year 2248: programs that keep numbers as floating point round greater ones.
+    /// It stays below 2^53 until the year 2248, so programs that parse numbers as floating point do not round it.
     package static func firstSequence(at now: Timestamp) -> UInt64 {
         min(UInt64(clamping: now.milliseconds), 1 << 43 - 1) * sequencesPerMillisecond
     }

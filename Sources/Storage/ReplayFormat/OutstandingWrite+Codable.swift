@@ -7,13 +7,9 @@ extension OutstandingWrite.Kind {
 
 /// The JSON object of a write, as in the lines that `HTTPSink` posts and that `holdfast append` reads.
 ///
-/// | member | content |
-/// |---|---|
-/// | `origin`, `incarnation`, `sequence` | the identity |
-/// | `kind` | `put`, which is the default, or `delete` |
-/// | `key` | the key; `keyBase64` if its bytes are not UTF-8 |
-/// | `valueBase64` | the value |
-/// | `clockBase64`, `timestampMs` | the clock and the time, if the write has them |
+/// | member | content | |---|---| | `origin`, `incarnation`, `sequence` | the identity | | `kind` | `put`, which is the
+/// default, or `delete` | | `key` | the key; `keyBase64` if its bytes are not UTF-8 | | `valueBase64` | the value | |
+/// `clockBase64`, `timestampMs` | the clock and the time, if the write has them |
 ///
 /// Decoding also takes `value`, `clock`, `keyHex`, `valueHex` and `clockHex`, and ignores other members, such as the
 /// `position` of a posted line.
@@ -42,7 +38,7 @@ extension OutstandingWrite: Codable {
 
     /// Decodes a write.
     ///
-    /// - Throws: `DecodingError`, which names the member that is missing, invalid or too long.
+    /// - Throws: `DecodingError`, which names the field that is missing, invalid or too long.
     public init(from decoder: any Decoder) throws {
         let members = try decoder.container(keyedBy: Member.self)
         func invalid(_ member: Member, _ what: String) -> DecodingError {

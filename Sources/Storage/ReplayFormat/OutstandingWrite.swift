@@ -2,8 +2,8 @@ public import RegionFailover
 
 /// A write that a region has not received yet.
 ///
-/// ``origin``, ``incarnation`` and ``sequence`` are its identity: two writes with the same three are the same write,
-/// and only the first is queued.
+/// ``origin``, ``incarnation`` and ``sequence`` together form the write's identity. A queue deduplicates by identity,
+/// so appending the same write again is idempotent.
 public struct OutstandingWrite: Sendable, Hashable {
     /// What the write does to its key.
     public enum Kind: UInt8, Sendable, Hashable, CaseIterable {
@@ -15,11 +15,11 @@ public struct OutstandingWrite: Sendable, Hashable {
 
     /// The region whose log holds the write.
     public var origin: RegionID
-    /// The incarnation of the origin's log that numbered the write; it must rise whenever the log counts from 1 again.
+    /// The generation of the origin's log, which must increase whenever the log restarts its sequence numbers.
     ///
-    /// Otherwise, the new writes would be dropped as duplicates.
+    /// Otherwise new writes reuse old identities and are treated as duplicates.
     public var incarnation: UInt64
-    /// The write's number in that log.
+    /// The write's sequence number in that log.
     public var sequence: UInt64
     /// The key that the write changes; at most ``keySizeMax`` bytes.
     public var key: [UInt8]
@@ -34,11 +34,11 @@ public struct OutstandingWrite: Sendable, Hashable {
     /// Holdfast does not interpret it. At most ``clockSizeMax`` bytes.
     public var clock: [UInt8]
 
-    /// The most bytes in a key: 65,535.
+    /// The maximum size of a key: 65,535 bytes.
     public static let keySizeMax = 65_535
-    /// The most bytes in a value: 16 MiB.
+    /// The maximum size of a value: 16 MiB.
     public static let valueSizeMax = 16 << 20
-    /// The most bytes in a clock: 65,535.
+    /// The maximum size of a clock: 65,535 bytes.
     public static let clockSizeMax = 65_535
 
     /// Creates a write from bytes.

@@ -49,7 +49,7 @@ package struct ErrorText: Sendable, ExpressibleByStringInterpolation, CustomStri
 
     package var description: String { told { words, _ in words } }
 
-    /// The message, after `tell` has replaced each marked part.
+    /// Returns the message with each marked part replaced by the result of `tell`.
     package func told(_ tell: (_ words: String, _ meaning: Meaning) -> String) -> String {
         parts.map { part in part.meaning.map { tell(part.words, $0) } ?? part.words }.joined()
     }

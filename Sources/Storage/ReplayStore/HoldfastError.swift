@@ -3,10 +3,11 @@ public import ReplayFormat
 
 /// An error from a controller or its store.
 ///
-/// Act on ``code``; show ``message`` to people. New codes may come in minor releases, so a `switch` over a code needs
-/// a `default`. Each code names the other properties that are set with it.
+/// Branch on ``code``, and show ``message`` to the user. The documentation of each code says what state the error
+/// leaves behind and which other properties are set. Minor releases may add codes, so a `switch` over a code needs a
+/// `default` case.
 public struct HoldfastError: Error, Sendable, Hashable {
-    /// What a caller can do about an error.
+    /// The kind of an error, which determines how a caller can recover from it.
     public struct Code: Sendable, Hashable, CustomStringConvertible {
         private enum Wrapped: String {
             case unknownRegion, noSecondaryAvailable, illegalTransition, replayPending, needsResync, staleEpoch
@@ -42,9 +43,9 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Nothing changed. Copy the data to the region, then clear its resync mark.
         public static var needsResync: Self { Self(.needsResync) }
-        /// The acting primary has changed; ``HoldfastError/count`` is the current epoch.
+        /// The caller's epoch is out of date because the acting primary has changed.
         ///
-        /// Nothing changed.
+        /// Nothing changed. ``HoldfastError/count`` is the current epoch.
         public static var staleEpoch: Self { Self(.staleEpoch) }
         /// A configuration or a name is not valid; ``HoldfastError/field`` names the part.
         ///
@@ -54,21 +55,22 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Nothing of the call was queued.
         ///
-        /// Replay and acknowledge, raise the limit, or free the disk; then append again.
+        /// Replay and acknowledge queued writes, raise the limit, or free disk space, and then retry the append. If
+        /// ``HoldfastError/neverFits`` is true, the call alone exceeds the limit, and draining the queue does not help.
         public static var full: Self { Self(.full) }
         /// A key, a value, a clock or the whole call is over its size limit.
         ///
         /// Nothing of the call was queued.
         public static var tooLarge: Self { Self(.tooLarge) }
-        /// The identity of the write at ``HoldfastError/index`` is so old that the queue has forgotten whether it was
-        /// accepted.
+        /// The identity of the write at ``HoldfastError/index`` is older than the queue's deduplication window, so the
+        /// store cannot determine whether it is a duplicate.
         ///
         /// Nothing of the call was queued. Give new writes a sequence above ``HoldfastError/floor``, or a greater
         /// incarnation.
         public static var identityBelowFloor: Self { Self(.identityBelowFloor) }
         /// The write at ``HoldfastError/index`` has the same identity as a different write.
         ///
-        /// The other write is in the same call, or waits for ``HoldfastError/region`` at position
+        /// The other write is in the same call, or is queued for ``HoldfastError/region`` at position
         /// ``HoldfastError/count``. Nothing of the call was queued.
         public static var identityConflict: Self { Self(.identityConflict) }
         /// Nothing has been queued at that position yet.
@@ -91,12 +93,12 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Nothing changed.
         public static var closed: Self { Self(.closed) }
-        /// After an earlier failure, this handle refuses every change.
+        /// The store has failed, and this handle rejects all further changes.
         ///
-        /// A commit failed, so the content of the disk is unknown, or the store is damaged. Everything acknowledged
-        /// before is durable. Open the store again, and append again what was not acknowledged: a write that did arrive
-        /// is not queued twice, unless the store gave it its identity. If ``HoldfastError/cause`` is `damaged`, check
-        /// the store first.
+        /// Either a commit failed, which leaves the state on disk unknown, or the store is damaged. Every call that
+        /// succeeded earlier is durable. Reopen the store and retry the appends that did not succeed. The retry is
+        /// deduplicated if the caller supplied the identities; writes that the store numbered itself may be queued
+        /// twice. If ``HoldfastError/cause`` is `damaged`, check the store before you reopen it.
         public static var poisoned: Self { Self(.poisoned) }
         /// This process already has the store open.
         ///
@@ -110,10 +112,10 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Open the store in one process only. Nothing changed.
         public static var forkedChild: Self { Self(.forkedChild) }
-        /// The path has no store.
+        /// There is no store at the path.
         ///
-        /// There never was one, or its directory was removed, renamed or replaced while the store was open. Nothing was
-        /// created or changed.
+        /// Either none was ever created, or the directory was removed, renamed or replaced while the store was open.
+        /// Nothing was created or changed.
         public static var notFound: Self { Self(.notFound) }
         /// The path already has a store or other files.
         ///
@@ -135,21 +137,21 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Load or copy again, into a new directory.
         public static var incomplete: Self { Self(.incomplete) }
-        /// The directory holds a backup, which is never changed.
+        /// The directory holds a backup, which is read-only.
         ///
-        /// Nothing was changed. Restore the backup to a new store, with `holdfast restore`.
+        /// Nothing was changed. Use `holdfast restore` to create a writable store from it.
         public static var backup: Self { Self(.backup) }
         /// The store belongs to a replica, so only the replicated log may change it.
         ///
         /// Nothing changed.
         public static var replicatedStore: Self { Self(.replicatedStore) }
-        /// Bytes on disk are not what was written.
+        /// The data on disk is corrupt.
         ///
         /// Nothing was repaired or removed.
         public static var damaged: Self { Self(.damaged) }
-        /// The system refused a read or a write.
+        /// An I/O operation failed.
         ///
-        /// Everything acknowledged before is durable.
+        /// Every call that succeeded earlier is durable.
         public static var ioFailed: Self { Self(.ioFailed) }
 
         /// A request on the control socket does not follow the protocol.
@@ -159,7 +161,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
 
         // Replication:
 
-        /// The replicas have forgotten the session of the proposal, or the outcome of its command.
+        /// The proposal's session has expired, or the replicas no longer retain the result of its command.
         ///
         /// This call changed nothing, but an earlier attempt may have executed the command. Open a new session. An
         /// append can be repeated safely if the caller has given each write its identity.
@@ -170,7 +172,8 @@ public struct HoldfastError: Error, Sendable, Hashable {
         public static var overloaded: Self { Self(.overloaded) }
         /// The command may have been executed, or may still be executed later.
         ///
-        /// Propose the same command again with the same identity. Then it is executed once, not twice.
+        /// Propose the same command again with the same identity. The replicas deduplicate it, so it is executed only
+        /// once.
         public static var outcomeUnknown: Self { Self(.outcomeUnknown) }
         /// The command's time is too far ahead of the log's time.
         ///
@@ -184,19 +187,19 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Nothing was executed. Propose all parts again under the same identity.
         public static var partMissing: Self { Self(.partMissing) }
-        /// Another member of the log leads, or the region of a `LeadKeeper` has no lease.
+        /// Another member is the Raft leader, or the region of a `LeadKeeper` has no lease.
         ///
         /// Nothing was proposed or written.
         public static var notLeader: Self { Self(.notLeader) }
         /// The service that stores the replicated log cannot be reached.
         ///
-        /// Nothing was proposed, and nothing will be. Try again later.
+        /// The command was not proposed and cannot take effect later. Try again later.
         public static var logUnavailable: Self { Self(.logUnavailable) }
         /// The log is not the one that this replica has applied, or it ends before the last entry that the replica has
         /// applied.
         ///
-        /// The log was recreated or restored from an older state, or its address leads to another log. The replica has
-        /// stopped, and its store did not change. Decide whether the log or the store is right.
+        /// The log was recreated or restored from an older state, or its address now points to another log. The replica
+        /// has stopped, and its store did not change. Decide whether the log or the store is authoritative.
         public static var logWentBack: Self { Self(.logWentBack) }
         /// The log had two different commands at one index.
         ///
@@ -204,11 +207,11 @@ public struct HoldfastError: Error, Sendable, Hashable {
         public static var logConflict: Self { Self(.logConflict) }
         /// The log has a command that this version does not know, or a client of the control socket has sent one.
         ///
-        /// The store did not change, and a replica has stopped before such a command of its log. Use a newer version.
+        /// The store did not change, and a replica stops before it would apply the command. Upgrade to a newer version.
         public static var unknownCommand: Self { Self(.unknownCommand) }
         /// The replica's state differs from that of most members, or no state has a majority.
         ///
-        /// The replica has stopped. Let it take a snapshot of a correct member.
+        /// The replica has stopped. Repair it by installing a snapshot from a correct member.
         public static var digestMismatch: Self { Self(.digestMismatch) }
         /// The replica's store is damaged, or the log has deleted entries that the replica still needs.
         ///
@@ -225,7 +228,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         public var description: String { wrapped.rawValue }
     }
 
-    /// The exact cause of an error, where it needs another next step than the code alone.
+    /// A more specific cause, for errors whose remedy differs from the usual one for their code.
     package enum Reason: String, Sendable {
         /// The data file is missing, but the LOCK file says that the directory had a store.
         case lostStore
@@ -273,19 +276,19 @@ public struct HoldfastError: Error, Sendable, Hashable {
         set { box = .details(newValue) }
     }
 
-    /// What a caller can do about the error.
+    /// The kind of error, which determines how the caller can recover.
     public var code: Code {
         get { details.code }
         set { details.code = newValue }
     }
-    /// What happened, to which region and position, and what to do; for people.
+    /// A human-readable explanation of what happened, which region and position it affects, and what to do.
     public var message: String {
         get { details.text.description }
         set { details.text = "\(newValue)" }
     }
     /// The message, with its parts marked by meaning.
     package var text: ErrorText { details.text }
-    /// The exact cause, where it needs another next step than the code alone.
+    /// A more specific cause, if the remedy differs from the usual one for the code.
     package var reason: Reason? {
         get { details.reason }
         set { details.reason = newValue }
@@ -310,7 +313,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         get { details.attempted }
         set { details.attempted = newValue }
     }
-    /// A count of writes, the current epoch, or the position of a queued write; see the code.
+    /// A number of writes, the current epoch, or the position of a queued write, depending on ``code``.
     public var count: UInt64? {
         get { details.count }
         set { details.count = newValue }
@@ -330,7 +333,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         get { details.identity }
         set { details.identity = newValue }
     }
-    /// The highest identity that the queue has forgotten, for ``Code/identityBelowFloor``.
+    /// The highest identity that has left the queue's deduplication window, for ``Code/identityBelowFloor``.
     public var floor: WriteIdentity? {
         get { details.floor }
         set { details.floor = newValue }
@@ -340,7 +343,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         get { details.cause }
         set { details.cause = newValue }
     }
-    /// Whether the call alone exceeds the limit, for ``Code/full``: waiting for room cannot help.
+    /// For ``Code/full``, whether the call alone exceeds the limit, so that waiting for free capacity cannot help.
     public package(set) var neverFits: Bool {
         get { details.neverFits }
         set { details.neverFits = newValue }
@@ -405,7 +408,7 @@ extension HoldfastError {
         return error
     }
 
-    /// Whether the call may find room later.
+    /// Whether the call hit a limit but may succeed once capacity is freed.
     package var isWantOfRoom: Bool { code == .full && !neverFits }
 
     /// The same error with its exact cause.

@@ -3,27 +3,27 @@ public import ReplayFormat
 
 /// The result of an append to one region.
 public struct AppendReceipt: Sendable, Hashable {
-    /// How safe the writes are.
+    /// The durability guarantee that an append has reached.
     public enum Durability: Sendable, Hashable {
-        /// They survive a crash of the process, of the system and a loss of power.
+        /// The writes are synced to disk, and survive a process crash, a system crash and a power loss.
         ///
-        /// `transaction` is the number of the synced transaction that holds them, or of one after it.
+        /// `transaction` is the number of the synced transaction that contains them, or of a later one.
         case synced(transaction: UInt64)
-        /// Most members of the replicated log have the writes on disk, and this replica has applied them.
+        /// A quorum of the replicated log's members has the writes on disk, and this replica has applied them.
         case applied
     }
 
-    /// The region whose queue took the writes.
+    /// The region whose queue received the writes.
     public var region: RegionID
     /// The positions of the writes that were queued, in the order of the call; empty when all were duplicates.
     public var positions: Range<UInt64>
-    /// The writes of the call that had been accepted before, by index from 0.
+    /// The zero-based indices of the call's writes that the queue had already accepted.
     ///
-    /// They were not queued again.
+    /// These duplicates were not queued again.
     public var duplicates: [Int]
-    /// Entries that were dropped from the head of the queue to make room.
+    /// The number of entries that were dropped from the head of the queue to make room.
     public var dropped: UInt64
-    /// How safe the writes are, including the duplicates.
+    /// The durability guarantee for all writes of the call, including the duplicates.
     public var durability: Durability
     /// The events that the append caused.
     public var events: [FailoverEvent]
@@ -46,9 +46,9 @@ public struct AppendReceipt: Sendable, Hashable {
 
     /// How many writes were queued.
     public var accepted: Int { positions.count }
-    /// The first position; when no write was queued, the position that the next write gets.
+    /// The position of the first queued write or, if none was queued, the position that the next write will get.
     public var first: UInt64 { positions.lowerBound }
-    /// The last position; when no write was queued, the one before ``first``.
+    /// The position of the last queued write or, if none was queued, ``first`` minus one.
     public var through: UInt64 { positions.upperBound - 1 }
 }
 
@@ -56,12 +56,13 @@ public struct AppendReceipt: Sendable, Hashable {
 public struct AcknowledgeReceipt: Sendable, Hashable {
     /// The region that has received the entries.
     public var region: RegionID
-    /// Entries that this acknowledgement removed from the queue; 0 when all had left before.
+    /// The number of entries that this acknowledgement removed; 0 if all of them had already left the queue.
     public var acknowledged: UInt64
-    /// Entries of the batch that were dropped or found damaged before the acknowledgement, and so do not count as
-    /// received.
+    /// The number of the batch's entries that were dropped or found damaged before the acknowledgement.
+    ///
+    /// They do not count as received.
     public var goneBefore: UInt64
-    /// Entries that are still queued.
+    /// The number of entries that are still queued.
     public var remaining: UInt64
     /// The events that the acknowledgement caused: one `replayed` when the queue became empty.
     public var events: [FailoverEvent]
@@ -87,7 +88,7 @@ public struct DrainReceipt: Sendable, Hashable {
     ///
     /// They have left the queue.
     public var entries: [QueueEntry]
-    /// Entries that are still queued.
+    /// The number of entries that are still queued.
     public var remaining: UInt64
     /// The events that the drain caused: one `replayed` unless the queue was empty.
     public var events: [FailoverEvent]
@@ -101,37 +102,37 @@ public struct DrainReceipt: Sendable, Hashable {
 
 /// The statistics of one region's queue at one moment.
 public struct QueueStatistics: Sendable, Hashable {
-    /// The region that has not received the entries.
+    /// The region that the queue holds writes for.
     public var region: RegionID
-    /// The queue's number, which no other queue ever gets.
+    /// The queue's number, which the store never reuses.
     public var queue: UInt32
     /// The cursor: the position of the first queued entry, or ``nextPosition`` when the queue is empty.
     public var headPosition: UInt64
     /// The position that the next entry gets.
     public var nextPosition: UInt64
-    /// Entries that are queued.
+    /// The number of entries in the queue.
     public var entries: UInt64
-    /// Bytes of the queued entries' keys, values and clocks.
+    /// The uncompressed size of the queued entries' keys, values and clocks, in bytes.
     public var rawBytes: UInt64
-    /// Bytes that the queued entries take as stored, after compression.
+    /// The stored size of the queued entries after compression, in bytes.
     public var storedBytes: UInt64
     /// When the oldest queued entry was appended; nil when the queue is empty.
     public var oldestEnqueuedAt: Timestamp?
-    /// Entries that were ever queued; a dead letter that was queued again counts once.
+    /// The total number of entries ever queued, in which a retried dead letter counts only once.
     public var accepted: UInt64
-    /// Entries that the region received and that were acknowledged.
+    /// The total number of entries that were delivered to the region and acknowledged.
     public var acknowledged: UInt64
-    /// Entries that were drained.
+    /// The total number of entries that were drained.
     public var drained: UInt64
-    /// Entries that were dropped: to make room, because of their age, or as discarded dead letters.
+    /// The total number of entries that were dropped to make room, expired, or were discarded as dead letters.
     public var dropped: UInt64
-    /// Entries that are dead letters now.
+    /// The current number of dead letters.
     public var dead: UInt64
-    /// Entries that were found damaged or missing.
+    /// The total number of entries that were found damaged or missing.
     public var lost: UInt64
-    /// Dead letters that were queued again, each at a new position.
+    /// The total number of dead letters that were requeued, each at a new position.
     public var retried: UInt64
-    /// How often the region refused the entry at the cursor.
+    /// The number of times that the region has rejected the entry at the cursor.
     public var attempts: UInt32
     /// Whether the region needs a resync, because replay alone cannot bring it up to date.
     public var needsResync: Bool
@@ -139,7 +140,7 @@ public struct QueueStatistics: Sendable, Hashable {
     public var isPaused: Bool
     /// The reason of the pause; empty when none was given.
     public var pauseReason: String
-    /// When the replay service ends the pause; nil for a pause without an end.
+    /// The time at which the replay service resumes the queue; nil if the pause is indefinite.
     public var pausedUntil: Timestamp?
     /// The limits of the queue.
     public var limits: QueueLimits
@@ -175,7 +176,9 @@ extension QueueStatistics {
         oldestEnqueuedAt.map { max(0, now.milliseconds(since: $0)) } ?? 0
     }
 
-    /// How full the queue is by its own limits: 1 when the nearest limit is reached; nil without limits.
+    /// Returns the fraction that is used of the queue's entry, byte or age limit, whichever is highest.
+    ///
+    /// A value of 1 means that a limit has been reached. The result is nil if the queue has no limits.
     public func limitUse(at now: Timestamp) -> Double? {
         var uses: [Double] = []
         if let most = limits.entriesMax { uses.append(most > 0 ? Double(entries) / Double(most) : 1) }
@@ -188,7 +191,8 @@ extension QueueStatistics {
 }
 
 extension TotalLimits {
-    /// How full the queues are by the total limits: 1 when the nearest limit is reached; nil without limits.
+    /// Returns the fraction that is used of the store-wide entry or byte limit, whichever is higher; nil without
+    /// limits.
     package func use(of queues: [QueueStatistics]) -> Double? {
         func use(_ most: UInt64?, _ value: (QueueStatistics) -> UInt64) -> Double? {
             guard let most else { return nil }

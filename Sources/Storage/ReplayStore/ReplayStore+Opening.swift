@@ -40,7 +40,7 @@ extension ReplayStore {
         let environment = try directory.openEnvironment(mapSizeBytes: options.mapSizeBytes)
         let file = try system { () throws(SystemError) in try File(data, O_RDWR) }
         // LMDB has written two empty meta pages. Sync them before anything else is written, so that an interrupted
-        // creation can be told from a damaged store: ``DataFile/isUnmade(_:)``.
+        // creation can be distinguished from a damaged store; see ``DataFile/isUnmade(_:)``.
         if case .new = opening { try system { () throws(SystemError) in try file.sync() } }
         var superblock = Superblock(store: StoreID(high: 0, low: 0), created: Timestamp(milliseconds: 0))
         if case .new(let identity, let created) = opening {
@@ -71,8 +71,10 @@ extension ReplayStore {
         return (core, directory)
     }
 
-    /// Refuses a replica's store for direct changes, and for a replica any store that does not belong to the log
-    /// `cluster`.
+    /// Checks that the store's mode matches how it is being opened.
+    ///
+    /// A replica's store cannot be opened as a standalone store, and a replica can only open a store that belongs to
+    /// the log `cluster`.
     private static func check(_ mode: Superblock.Mode, isOf cluster: [UInt8]?) throws(HoldfastError) {
         switch (mode, cluster) {
         case (.local, nil): break

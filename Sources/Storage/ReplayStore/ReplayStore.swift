@@ -10,7 +10,8 @@ package import Zstd
 
 /// Durable replay queues, one for each region, in one LMDB environment.
 ///
-/// Write transactions run one after another. Reads run beside them.
+/// Write transactions are serialised and batched by ``GroupCommit``. Reads run concurrently with them, each on a
+/// consistent snapshot that consists of an LMDB read transaction and the memtable of changes since that checkpoint.
 package final class ReplayStore: Sendable {
     /// The store's directory.
     package let path: String
@@ -26,16 +27,16 @@ package final class ReplayStore: Sendable {
     package var signal: QueueSignal { collector.signal }
     /// Counts the heartbeats of each region, and wakes the replays that wait for one.
     package let heartbeats = QueueSignal()
-    /// The queues that a replay or a drain has claimed, by the region.
+    /// The queues that a replay or a drain has claimed, keyed by region.
     let claims = Lock<[RegionID: UInt64]>([:])
-    /// The blocks that the last read of each region has loaded.
+    /// The blocks that the last read of each region has prefetched.
     let loaded = Lock<[RegionID: LoadedBlocks]>([:])
     /// The fencing epoch as of the last commit.
     package var epoch: UInt64 { catalog.withLock { $0.epoch } }
     /// Runs reads, and lets `close` wait for them.
     let readers = DispatchQueue(label: "holdfast.read", attributes: .concurrent)
 
-    /// What reads need, until the store is closed.
+    /// The resources that reads need, which are released when the store closes.
     struct Opened: Sendable {
         var environment: Environment
         var directory: StoreDirectory
@@ -70,9 +71,8 @@ package final class ReplayStore: Sendable {
 
     /// Opens the store in the directory at `path`, or creates one there.
     ///
-    /// `cluster`: The ID of the replicated log, for a replica's store; nil for a standalone store.
-    /// `prepare`: Runs in a transaction of its own before all others, on the writer thread, and sets the store's
-    /// machine.
+    /// `cluster`: The ID of the replicated log, for a replica's store; nil for a standalone store. `prepare`: Runs in a
+    /// transaction of its own before all others, on the writer thread, and installs the store's failover state machine.
     package static func open<Value: Sendable>(
         _ path: String,
         _ opening: Opening,
@@ -144,8 +144,8 @@ package final class ReplayStore: Sendable {
             } catch {
                 // Creation failed: remove the file, even if the commit succeeded.
                 if case .new = opening { try? FileSystem.remove(path + "/" + DataFile.name) }
-                // Damage is found before anything is written, so the reserved space can be released. After a failed
-                // commit the length that the file needs is unknown.
+                // Damage is found before anything is written, so the reserved space can be released. That is not safe
+                // after a failed commit, when the required length of the file is unknown.
                 if case .existing = opening, error.code == .damaged { core.space.undo() }
                 throw error
             }
@@ -168,10 +168,10 @@ package final class ReplayStore: Sendable {
         }
     }
 
-    /// Runs the transaction that prepares a store, and returns when it is on the disk.
+    /// Runs the transaction that prepares a store, and returns once it is durable.
     ///
-    /// If the last process did not close the store, its last commit may exist only in the system's memory, and after a
-    /// failed sync it may never reach the disk. In this case the function commits even without changes.
+    /// If the previous process did not close the store, its last commit may exist only in the page cache, and after a
+    /// failed fsync it may never reach the disk. In that case the function commits even if nothing has changed.
     private static func runFirst<Value>(
         _ core: StoreCore,
         wasClosed: Bool,
@@ -183,8 +183,9 @@ package final class ReplayStore: Sendable {
         let value = try prepare(&transaction)
         if let failure = core.failure { throw failure }
         guard core.changes > 0 || !wasClosed || core.isAhead else {
-            // The data file is complete and synced, so files of a journal are left from one that has ended. Before a
-            // commit they could be needed: the commit that ended the journal may exist only in the system's memory.
+            // The data file is complete and synced, so any journal files are leftovers of a retired journal. After an
+            // unclean shutdown they must stay until the next commit, because the commit that retired the journal may
+            // exist only in the page cache.
             core.journal.remove()
             return value
         }
@@ -226,7 +227,7 @@ package final class ReplayStore: Sendable {
 
     // MARK: Changing
 
-    /// The error of the last append, if it found no disk space; otherwise nil.
+    /// The error of the last append if it failed for lack of disk space; otherwise nil.
     package var spaceRefusal: HoldfastError? { collector.spaceRefusal.withLock { $0 } }
 
     /// Throws if a change would be refused: after a close or a failure, and in a forked child.
@@ -248,13 +249,13 @@ package final class ReplayStore: Sendable {
         }
     }
 
-    /// Queues `writes` for all of `regions`, or for none of them.
+    /// Atomically queues `writes` for all of `regions`.
     ///
-    /// `new`: Writes without an identity, in place of `writes`; the store numbers them.
-    /// `waits`: Whether the caller tries again when there is no room; then the call does not count as refused yet.
-    /// `behind`: The error for a call that needs room, if earlier calls still wait for room; otherwise nil.
+    /// Pass `new` in place of `writes` to have the store assign the identities. Set `waits` if the caller retries when
+    /// the queue is full, so that this attempt is not counted as a rejection. If earlier calls are still waiting for
+    /// capacity, `behind` is the error to throw when this call needs capacity too, which keeps it from overtaking them.
     ///
-    /// - Returns: A receipt for each region, in the order given, once the writes are on the disk.
+    /// - Returns: A receipt for each region, in the order given, once the writes are durable.
     package func append(
         _ writes: [OutstandingWrite],
         new: [NewWrite] = [],
@@ -304,7 +305,7 @@ package final class ReplayStore: Sendable {
         }
     }
 
-    /// Counts a call that has waited for room and found none.
+    /// Counts a call that waited for capacity and was rejected in the end.
     package func countRefusedCall() { StoreMetrics().refusedCall() }
 
     private func cancel(_ call: AppendCall) {
@@ -317,13 +318,13 @@ package final class ReplayStore: Sendable {
         waiting.wake(with: GroupCommit.Answer(outcome: .refused(error)))
     }
 
-    /// Runs `body` in a transaction, before the waiting appends.
+    /// Runs `body` in a transaction, ahead of the pending appends.
     ///
-    /// `puts`: The largest possible size of each large value that `body` stores, in bytes. On a full disk such a
-    /// transaction is refused like an append, which leaves the reserve to transactions that only remove.
-    /// `isShort`: Whether the transaction takes no longer than a small append, so that the caller's thread can run it.
+    /// `puts` gives an upper bound, in bytes, for each large value that `body` stores. On a full disk such a
+    /// transaction is rejected like an append, which keeps the reserve for transactions that only remove data. Set
+    /// `isShort` if the transaction takes no longer than a small append, so that it may run on the caller's thread.
     ///
-    /// - Returns: The result of `body`, once the transaction is on the disk.
+    /// - Returns: The result of `body`, once the transaction is durable.
     package func transact<Value: Sendable>(
         adding puts: [Int] = [],
         isShort: Bool = false,
@@ -341,7 +342,8 @@ package final class ReplayStore: Sendable {
                         outcome.withLock { $0 = .success(value) }
                         return nil
                     } catch {
-                        // An error after a change would leave half of the change, so the whole transaction is dropped.
+                        // An error after the first change would leave a partial update, so it aborts the whole
+                        // transaction.
                         return transaction.core.changes == before ? error : transaction.failed(error)
                     }
                 },
@@ -358,10 +360,10 @@ package final class ReplayStore: Sendable {
         return value
     }
 
-    /// Returns when every commit so far is in the data file.
+    /// Forces a checkpoint, and returns when every commit so far is in the data file.
     ///
-    /// A replica keeps its latest commits in memory. After a crash it reads them again from its log, so the log needs
-    /// them until this function returns.
+    /// A replica keeps its latest commits only in memory and reapplies them from the replicated log after a crash. The
+    /// log must therefore retain those entries until this function returns.
     package func syncCommits() async throws(HoldfastError) {
         try checkUsable()
         let error = await withCheckedContinuation { (waiting: CheckedContinuation<HoldfastError?, Never>) in

@@ -5,15 +5,18 @@ private import Platform
 
 /// The options for opening a store.
 public struct StoreOptions: Sendable {
-    /// The zstd level for blocks, 1 to 9, or 0 to store them raw; 1 by default.
+    /// The zstd compression level for blocks, from 1 to 9, or 0 for no compression; 1 by default.
     ///
-    /// Higher levels cost more time for a few per cent of space.
+    /// Higher levels take more CPU time and save only a few per cent of space.
     public var compressionLevel: Int
-    /// Disk space that is kept for acknowledgements on a full disk, in bytes; 1 MiB by default, at least 64 KiB.
+    /// The disk space that is reserved so that acknowledgements still succeed on a full disk, in bytes.
+    ///
+    /// The default is 1 MiB, and the minimum is 64 KiB.
     public var acknowledgeReserveBytes: Int
     /// The largest size of the store's memory map, in bytes; 4 TiB by default.
     ///
-    /// The map costs no memory and no disk, but the store cannot grow beyond it while it is open.
+    /// The map only reserves address space and uses neither memory nor disk space, but the store cannot grow beyond it
+    /// while it is open.
     ///
     /// The stores of a process share its address space, and leave a quarter of it to the heap. With the default, the
     /// first four open stores get 4 TiB each and later ones get less, but at least 28 GiB up to the thousandth. A store
@@ -24,14 +27,14 @@ public struct StoreOptions: Sendable {
     ///
     /// Normal events are logged at info or below, problems above that. Keys and values are never logged.
     public var logger: Logger
-    /// Whether a controller takes commands on `control.sock` in the store's directory; true by default.
+    /// Whether a controller accepts commands on `control.sock` in the store's directory; true by default.
     ///
-    /// The tool and programs in other languages use that socket while the store is open. Only users who may write to
-    /// `data.mdb` can connect.
+    /// The command-line tool and clients in other languages use this socket while the store is open. Only users with
+    /// write permission on `data.mdb` can connect.
     public var listens = true
-    /// How many small transactions go to the data file before the store creates a journal.
+    /// The number of small transactions that are committed directly to the data file before a journal is created.
     package var transactionsBeforeJournal = Self.journal.transactions
-    /// The size of each file of the journal; when one is full, a checkpoint starts.
+    /// The size of each journal file in bytes; a checkpoint starts when a file is full.
     package var journalFileBytes = Self.journal.fileBytes
 
     /// The defaults of the two options above.
@@ -61,25 +64,25 @@ public struct StoreOptions: Sendable {
 
 /// The limits of calls, transactions and stores.
 public enum StoreLimits {
-    /// The most writes in one append: 65,536.
+    /// The maximum number of writes in one append: 65,536.
     public static let callEntriesMax = 65_536
-    /// The most raw bytes in one append: 64 MiB.
+    /// The maximum uncompressed size of the keys, values and clocks in one append: 64 MiB.
     public static let callBytesMax = 64 << 20
-    /// The most raw bytes in one append, counted for each of its regions: 256 MiB.
+    /// The maximum uncompressed size of one append multiplied by the number of its regions: 256 MiB.
     public static let fanOutBytesMax = 256 << 20
-    /// The most writes in one transaction, unless a single call has more: 65,536.
+    /// The maximum number of writes in one group commit, unless a single call has more: 65,536.
     ///
-    /// Other calls wait, in order.
+    /// Calls that do not fit wait for the next transaction, in order.
     public static let transactionEntriesMax = 65_536
-    /// The most raw bytes in one transaction, unless a single call has more: 64 MiB.
+    /// The maximum uncompressed size of one group commit, unless a single call is larger: 64 MiB.
     public static let transactionBytesMax = 64 << 20
-    /// The most ranges of accepted identities that a queue remembers of an origin: 65,536.
+    /// The maximum number of sequence ranges that a queue keeps per origin for deduplication: 65,536.
     public static let seenRangesMax = 65_536
-    /// The most incarnations that a queue remembers of an origin: 16.
+    /// The maximum number of incarnations that a queue keeps per origin for deduplication: 16.
     public static let seenIncarnationsMax = 16
-    /// Read transactions that may be open at once, those of other processes too: 126.
+    /// The maximum number of concurrent read transactions, including those of other processes: 126.
     public static let readersMax = 126
-    /// The size of LMDB's reader table: one place for each reader, and one for the writing process.
+    /// The size of LMDB's reader table: one slot for each reader, and one for the writing process.
     package static let readerPlaces = readersMax + 1
     /// Address space that a store asks for by default: 4 TiB.
     public static let mapSizeBytes = AddressSpace.defaultMapBytes

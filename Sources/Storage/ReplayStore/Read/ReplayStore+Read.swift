@@ -8,7 +8,7 @@ internal import ReplayFormat
 package import Zstd
 
 extension ReplayStore {
-    /// Reads the store as of the last commit, on a thread of its own.
+    /// Runs `body` on a snapshot of the last commit, on a reader thread.
     package func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
@@ -20,7 +20,7 @@ extension ReplayStore {
         return try result.get()
     }
 
-    /// The bytes of the data file's pages that hold data, which is about the size of a copy, and of those that are free.
+    /// Returns the sizes of the data file's live and free pages; the live size approximates the size of a copy.
     package func pageBytes() async throws(HoldfastError) -> (live: UInt64, free: UInt64) {
         let free = try await read { (view) throws(HoldfastError) in try view.space().freeBytes }
         guard let environment = opened.withLock({ $0?.environment }) else { throw GroupCommit.closed }
@@ -28,7 +28,7 @@ extension ReplayStore {
         return (used - min(used, free), free)
     }
 
-    /// Reads the store as of the last commit, on this thread.
+    /// Runs `body` on a snapshot of the last commit, on the calling thread.
     func readHere<Value>(
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
@@ -48,13 +48,14 @@ extension ReplayStore {
         }
     }
 
-    /// The rows as of the last commit.
+    /// Returns a snapshot of the last commit: an LMDB read transaction and the memtable that belongs to it.
     private func rows(_ environment: Environment) throws(HoldfastError) -> RowSource {
         while true {
             let lmdb = try Self.beginRead(environment)
             let number = lmdb.number
             let (databases, known) = catalog.withLock { ($0.databases, $0.memtable(above: number)) }
-            // After a failed commit, the catalog stays as it is.
+            // The catalog has no matching memtable while a checkpoint is being published, so retry. After a failed
+            // commit the catalog is never updated, and the read uses the data file alone.
             guard let memtable = known ?? (collector.staged.withLock { $0.poison != nil } ? Memtable() : nil) else {
                 sched_yield()
                 continue
@@ -141,9 +142,9 @@ extension StoreView {
     }
 }
 
-/// Reads entries from the head of a queue on, block by block.
+/// Reads entries from the head of a queue, block by block.
 ///
-/// A long read collects blocks, and several threads decode them.
+/// A long read collects blocks in batches and decodes each batch in parallel.
 private struct HeadReader {
     /// A block that waits to be decoded.
     private struct Waiting: Sendable {
@@ -167,12 +168,12 @@ private struct HeadReader {
     private var next: UInt64
     /// Whether the limits allow no more entries.
     private var isFull = false
-    /// Whether blocks stay in memory until the end of the read, so that they can wait for others.
+    /// Whether block bytes stay valid until the end of the read, so that their decoding can be deferred and batched.
     private let blocksStay: Bool
     /// The raw bytes of all blocks but the first, according to their headers.
     private var bytes = 0
     private var waiting: [Waiting] = []
-    /// How long the waiting blocks take to decode, in raw bytes of compressed blocks.
+    /// The estimated cost of decoding the waiting blocks, expressed as raw bytes of compressed blocks.
     private var waitingWork = 0
     /// For the first position of each gap that the read may cross, the position after it.
     var removed: [UInt64: UInt64] = [:]
@@ -192,11 +193,11 @@ private struct HeadReader {
         (next, end) = (max(position, row.headPosition), row.nextPosition)
     }
 
-    /// The most blocks that are decoded together, so that few are decoded in vain behind a damaged one.
+    /// The maximum number of blocks in a batch, which bounds the work that is wasted after a damaged block.
     private static let togetherMax = 256
-    /// The least work for which it pays to wake other threads.
+    /// The minimum amount of work for which parallel decoding is worth waking other threads.
     private static let parallelWorkMin = 128 << 10
-    /// How many uncompressed bytes take as long as a compressed one.
+    /// How many times faster an uncompressed block is decoded than a compressed one.
     private static let plainBytesFactor = 8
 
     /// Takes the next block of the queue; false if the read needs no more.
@@ -294,25 +295,25 @@ private struct HeadReader {
     }
 }
 
-/// The blocks of a queue that a read has just loaded from the data file, beyond its own entries.
+/// The read-ahead window of a queue: the blocks that the last read prefetched into the page cache.
 ///
-/// Waking another thread for a short read, and then the caller again, takes about as long as the read. But a read from a
-/// slow disk would hold up a thread that all tasks share. So a task reads on its own thread only blocks that are in memory:
-/// the loaded ones, and those that were written after the last checkpoint.
+/// Handing a short read to another thread and back takes about as long as the read itself, but a page fault on a slow
+/// disk would block a thread of the cooperative pool. A task therefore reads on its own thread only if all the blocks
+/// it needs are in memory, because they were either prefetched or are still in the memtable.
 package struct LoadedBlocks: Sendable {
     /// The first position of the last loaded block.
     private let last: UInt64
-    /// When the system may have dropped the blocks from its memory.
+    /// The monotonic time after which the kernel may have evicted the blocks from the page cache.
     private let expiry: UInt64
-    /// A sum of loaded bytes, so that the compiler keeps the reads.
+    /// A sum of the touched bytes, which keeps the compiler from optimising the reads away.
     private let sum: UInt8
 
-    /// The bytes that a read loads beyond its own entries.
+    /// The size of the read-ahead window, in bytes.
     private static let bytesMax = 1 << 20
-    /// How long the system surely keeps pages that were used.
+    /// How long recently used pages are assumed to stay in the page cache.
     private static let validNanoseconds: UInt64 = 1_000_000_000
 
-    /// Loads the blocks of a queue behind `position`.
+    /// Prefetches the blocks of a queue after `position`.
     ///
     /// `isFirst`: Whether this is the region's first read. It loads nothing, because it may be the only one.
     init(_ view: borrowing StoreView, _ queue: UInt32, behind position: UInt64, isFirst: Bool) {
@@ -348,7 +349,7 @@ package struct LoadedBlocks: Sendable {
 }
 
 extension StoreView {
-    /// The position from which on the queue's blocks are not in the data file yet.
+    /// The position of the queue's first block that is only in the memtable; `UInt64.max` if there is none.
     func firstInTail(_ queue: UInt32) -> UInt64 {
         let first = memtable[.queue(queue)]?.added.first
         return first.flatMap { try? Key.number(from: $0.key.span) } ?? .max
@@ -356,7 +357,7 @@ extension StoreView {
 }
 
 extension ReplayStore {
-    /// The most entries of a read that its caller's thread can do.
+    /// The maximum number of entries for a read that runs on the caller's thread.
     private static let shortEntriesMax = 1024
 
     /// The entries at the head of a queue, up to the next damaged block.
@@ -377,7 +378,7 @@ extension ReplayStore {
         return head
     }
 
-    /// The same entries, if all of them are in memory, read on this thread; otherwise nil.
+    /// Reads the head of a queue on the calling thread; nil unless all the required blocks are in memory.
     func readLoaded(
         _ region: RegionID,
         entriesMax: Int,
