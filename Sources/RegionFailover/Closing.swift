@@ -1,39 +1,57 @@
-/// A change of the acting primary that is under way: while it exists, no region gets a lease.
+/// A pending change of primary: a failover or switchover that has begun, but has not promoted a region yet.
+///
+/// With leases, the primary changes in two phases, each of them a committed command. The first phase records a
+/// `Closing`; from then on the controller grants no lease to any region. The second phase promotes the successor and
+/// increments the epoch. Between the two, the process that drives the change waits for ``LeaseRecord/waitMilliseconds``
+/// on its own clock, so that every lease granted before the first phase expires. The invariant is that the old
+/// primary's last lease ends before the new primary's first lease begins, so two regions never hold a lease at the same
+/// time. The promotion comes earlier only if an operator asserts that the old primary is off.
+///
+/// A switchover (``Kind/handover(to:)``) must also lose no write. After the leases have expired, it waits until the old
+/// primary confirms that all its writes are in the queues, and until the target's queue is empty. Without leases, a
+/// switchover waits only for the queue.
+///
+/// At most one change is pending at a time. It is part of the machine's state, so it survives a restart, and another
+/// process can complete or abort it. An aborted change leaves the primary and the epoch as they were.
 public struct Closing: Sendable, Hashable {
-    /// The change that follows.
+    /// The kind of a pending change.
     public enum Kind: Sendable, Hashable {
-        /// A planned move, which loses no write.
+        /// A planned switchover, which loses no write.
         case handover(to: RegionID)
-        /// A failover that somebody has asked for; without a region, the best secondary leads.
+        /// A failover that a caller has requested; if it names no region, the best secondary is promoted.
         case failover(to: RegionID?, force: Bool)
-        /// A failover because the acting primary is suspect; it is withdrawn if that region returns.
+        /// A failover that the failure detector has begun; a heartbeat of the suspect primary aborts it.
         case automaticFailover
     }
 
-    /// How far a handover is.
+    /// The progress of a switchover.
     public enum Stage: UInt8, Sendable, Hashable {
-        /// Leases of the old primary can still be valid.
+        /// The old primary may still hold a valid lease.
         case waiting
-        /// They have ended, and the old primary is asked whether all its writes are in the queues.
+        /// The leases have expired, and the old primary is asked to confirm that all its writes are in the queues.
         case asking
-        /// It has confirmed that.
+        /// The old primary has confirmed that all its writes are in the queues.
         case confirmed
     }
 
-    /// A number that no other closing has, and that each later step must name.
+    /// The unique number of this change.
+    ///
+    /// Each later step must name it, so that a delayed command cannot act on a newer change.
     public var number: UInt64
-    /// The change that follows.
+    /// Whether this is a switchover or a failover, and its target.
     public var kind: Kind
-    /// How far a handover is; a failover stays at the first stage.
+    /// The progress of a switchover; a failover stays at ``Stage/waiting``.
     public var stage: Stage
-    /// The time after which any process may end the closing.
+    /// The time after which any controller process may abort an unfinished switchover.
+    ///
+    /// A failover does not use it: each process times the expiry of the leases on its own clock.
     public var deadline: Timestamp
 
     package init(number: UInt64, kind: Kind, stage: Stage, deadline: Timestamp) {
         (self.number, self.kind, self.stage, self.deadline) = (number, kind, stage, deadline)
     }
 
-    /// The region that is to lead; nil if it is chosen at the end.
+    /// The region to promote; nil if it is chosen at the time of the promotion.
     public var successor: RegionID? {
         switch kind {
         case .handover(let region): region
@@ -42,34 +60,39 @@ public struct Closing: Sendable, Hashable {
         }
     }
 
-    /// Whether this is a planned move.
+    /// Whether this is a planned switchover.
     public var isHandover: Bool { if case .handover = kind { true } else { false } }
 }
 
-/// What a machine knows of leases.
+/// The lease state of a failover machine: the longest lease of the epoch, and the pending change of primary.
 ///
-/// It does not know their holders: a change waits until every lease has ended.
+/// A lease is a time-limited permission for the primary to accept writes without asking the controller each time. The
+/// machine records neither the holders nor the expiry times, so a renewal does not change this record. Instead, a
+/// change of primary stops all grants and then waits for the longest lease that can have been granted in this epoch,
+/// plus a safety margin. See ``Closing`` for the protocol.
 public struct LeaseRecord: Sendable, Hashable {
-    /// The length of a lease while the configuration has none.
+    /// The duration of the leases that are granted while the configuration sets none, in milliseconds.
     ///
-    /// Regions renew them too, so leases can be turned on later.
+    /// A change of primary does not wait for these leases. Regions renew them all the same, so that leases can be
+    /// turned on in a running deployment.
     public static let offMilliseconds: Int64 = 1000
 
-    /// The change of the acting primary that is under way.
+    /// The pending change of primary; nil if there is none.
     public package(set) var closing: Closing?
-    /// The number of the last closing.
+    /// The number of the most recent change of primary that began with a ``Closing``; 0 before the first.
     public package(set) var closings: UInt64 = 0
-    /// The longest lease of this epoch, in milliseconds; 0 if leases have been off since it began.
+    /// The longest lease duration of this epoch, in milliseconds; 0 if leases have been off for the whole epoch.
     public package(set) var longestMilliseconds: Int64 = 0
 
     /// Creates the record of a deployment without leases.
     public init() {}
 
-    /// Whether the acting primary can only change through a closing.
+    /// Whether a lease may be outstanding, so that the primary can only change in two phases.
     public var needsClosing: Bool { longestMilliseconds > 0 }
 
-    /// How long to wait between a closing's commit and its promotion, in milliseconds.
+    /// How long to wait between the commit of a ``Closing`` and the promotion, in milliseconds.
     ///
-    /// The quarter beyond the lease is for a region whose clock is up to a fifth slow.
+    /// This is the longest lease plus a safety margin of 25 %, which tolerates a lease holder whose clock runs up to 20
+    /// % slow.
     public var waitMilliseconds: Int64 { longestMilliseconds + (longestMilliseconds + 3) / 4 }
 }

@@ -1,4 +1,4 @@
-/// The regions of a deployment, and the settings of their failover.
+/// The regions of a deployment and its failover settings.
 public struct FailoverConfiguration: Sendable, Hashable {
     /// The maximum number of regions in a deployment.
     public static let regionsMax = 256
@@ -6,23 +6,24 @@ public struct FailoverConfiguration: Sendable, Hashable {
     public static let historyCapacityMax = 1_000_000
     /// The longest silence or detector pause that can be configured: 366 days, in milliseconds.
     public static let silenceMillisecondsMax: Int64 = 366 * 24 * 60 * 60 * 1000
-    /// The shortest and the longest lease, in milliseconds: up to an hour.
+    /// The range of valid lease durations, in milliseconds: 4 ms to one hour.
     public static let leaseMillisecondsRange: ClosedRange<Int64> = 4...3_600_000
-    /// The lease's name in errors.
+    /// The name of the lease setting in ``FailoverError/field``.
     package static let leaseField = "leaseMs"
 
     /// The region in which the controller runs.
     ///
-    /// The controller sends the heartbeats of this region. The region is one of ``regions``. It leads first, unless
-    /// ``firstPrimary`` names another one. A later change of this value changes no region's role.
+    /// The controller sends the heartbeats of this region, which must be one of ``regions``. It is the initial primary,
+    /// unless ``firstPrimary`` names another region. Changing this value later changes no region's role.
     public var local: RegionID
-    /// The region that leads first in a new deployment; nil for ``local``.
+    /// The initial primary of a new deployment; nil for ``local``.
     ///
-    /// One of ``regions``. An existing deployment ignores it, and a machine's configuration has nil here.
+    /// It must be one of ``regions``. An existing deployment ignores it, and ``FailoverMachine/configuration`` always
+    /// has nil here.
     public var firstPrimary: RegionID?
     /// The regions, in the order of preference for promotion within a tier.
     ///
-    /// 1 to ``regionsMax``, each once.
+    /// The list has 1 to ``regionsMax`` regions, without duplicates.
     public var regions: [RegionID]
     /// The regions that may be promoted, best tier first.
     ///
@@ -32,7 +33,7 @@ public struct FailoverConfiguration: Sendable, Hashable {
     public var tiers: [[RegionID]]
     /// How long a region may be silent before it becomes suspect, in milliseconds.
     ///
-    /// 1 to ``silenceMillisecondsMax``.
+    /// The valid range is 1 to ``silenceMillisecondsMax``.
     public var suspectAfterMilliseconds: Int64
     /// The maximum number of events in the history; 0 keeps none.
     ///
@@ -40,17 +41,18 @@ public struct FailoverConfiguration: Sendable, Hashable {
     public var historyCapacity: Int
     /// The gap between two ticks that counts as a pause of the detector itself, in milliseconds.
     ///
-    /// A tick after such a gap suspects no region, because the detector has missed heartbeats. 1 to
-    /// ``silenceMillisecondsMax``; nil turns this off.
+    /// A tick after such a gap marks no region as suspect, because the detector may have missed heartbeats. The valid
+    /// range is 1 to ``silenceMillisecondsMax``; nil turns pause detection off.
     public var detectorPauseAfterMilliseconds: Int64?
     /// Whether the controller may promote a region without a command from an operator.
     ///
-    /// The machine never does. This is safe only with a replicated log or with a single controller.
+    /// The machine itself never starts a failover. Automatic failover is safe only with a replicated log or with a
+    /// single controller.
     public var automaticFailover: Bool
-    /// How long the acting primary may write after it has asked, in milliseconds; nil, the default, turns leases off.
+    /// The duration of the primary's lease, in milliseconds; nil, the default, turns leases off.
     ///
-    /// With leases, each change of the acting primary waits for this time and a quarter, so that no two regions write at
-    /// once. Choose at least five round trips to the controller.
+    /// With leases, each change of primary waits for this duration plus 25 %, so that no two regions write at the same
+    /// time. Choose at least five times the round-trip time to the controller, within ``leaseMillisecondsRange``.
     public var leaseMilliseconds: Int64?
 
     /// Creates a configuration without checking it.
@@ -58,7 +60,7 @@ public struct FailoverConfiguration: Sendable, Hashable {
     /// ``validate()`` checks it, and so does every function that takes a configuration.
     ///
     /// - Parameters:
-    ///   - local: The region in which the controller runs, and which leads first.
+    ///   - local: The region in which the controller runs, which is also the initial primary.
     ///   - regions: The regions, in the order of preference for promotion.
     ///   - tiers: The regions that may be promoted, best tier first; empty means one tier of all regions.
     ///   - suspectAfterMilliseconds: How long a region may be silent before it becomes suspect.
@@ -83,13 +85,14 @@ public struct FailoverConfiguration: Sendable, Hashable {
         self.automaticFailover = automaticFailover
     }
 
-    /// Creates a configuration for a controller that does not run in the region that leads first.
+    /// Creates a configuration for a controller that runs outside the initial primary.
     ///
-    /// Such a controller notices the failure of the primary region. The other settings have their default values.
+    /// Such a controller survives the failure of the primary region, and so can detect it. The other settings have
+    /// their default values.
     ///
     /// - Parameters:
     ///   - local: The region in which the controller runs.
-    ///   - firstPrimary: The region that leads first.
+    ///   - firstPrimary: The initial primary.
     ///   - regions: The regions, in the order of preference for promotion.
     public init(local: RegionID, firstPrimary: RegionID, regions: [RegionID]) {
         self.init(local: local, regions: regions)
@@ -145,7 +148,7 @@ extension FailoverConfiguration {
         }
     }
 
-    /// The configuration of a deployment that exists.
+    /// This configuration without ``firstPrimary``, which applies only when a deployment is created.
     var ofExisting: Self {
         var configuration = self
         configuration.firstPrimary = nil

@@ -1,7 +1,7 @@
 /// An error of the failover machine; the command has changed nothing.
 ///
-/// Decide by ``code-swift.property``, and show ``message`` to operators. New codes may come in minor releases, so a
-/// `switch` over a code needs a `default`.
+/// Branch on ``code-swift.property``, and show ``message`` to operators. Minor releases may add codes, so a `switch`
+/// over a code needs a `default`.
 public struct FailoverError: Error, Sendable, Hashable {
     /// The kind of an error, which tells the caller how to handle it.
     public struct Code: Sendable, Hashable, CustomStringConvertible {
@@ -21,17 +21,17 @@ public struct FailoverError: Error, Sendable, Hashable {
         /// The failed region is still the acting primary. Bring a secondary back (a heartbeat makes it recovering), or
         /// readmit one.
         public static var noSecondaryAvailable: Self { Self(.noSecondaryAvailable) }
-        /// The region's role or state does not allow what was attempted.
+        /// The region's role or state does not allow the command.
         ///
-        /// The error has both, and the command that was attempted.
+        /// The error carries the role, the state and the name of the command.
         public static var illegalTransition: Self { Self(.illegalTransition) }
         /// The region has not received `count` writes.
         ///
         /// Let its replay finish, or use `force`.
         public static var replayPending: Self { Self(.replayPending) }
-        /// Writes for the region were dropped or damaged, so its replay alone is not enough.
+        /// Writes for the region were dropped or damaged, so replay alone cannot bring it up to date.
         ///
-        /// Copy the data to it by other means and clear the mark with `clearResync`, or use `force`.
+        /// Copy the data to the region by other means and clear the flag with `clearResync`, or use `force`.
         public static var needsResync: Self { Self(.needsResync) }
         /// The acting primary has changed since the caller read the epoch.
         ///
@@ -41,12 +41,12 @@ public struct FailoverError: Error, Sendable, Hashable {
         ///
         /// Correct that field.
         public static var invalidConfiguration: Self { Self(.invalidConfiguration) }
-        /// The stored state contradicts itself.
+        /// The stored state violates an invariant of the machine.
         ///
-        /// Stop, keep the store, and check it: this is damage or a defect, not a condition to retry.
+        /// This indicates corruption or a defect, so do not retry. Stop, keep the store as it is, and check it.
         public static var invariantViolated: Self { Self(.invariantViolated) }
 
-        /// The code's name, such as `staleEpoch`; stable, fit for a log field.
+        /// The code's name, such as `staleEpoch`; it is stable, and can be used in log fields.
         public var description: String { wrapped.rawValue }
     }
 

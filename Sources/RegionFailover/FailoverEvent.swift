@@ -4,11 +4,11 @@ public struct FailoverEvent: Sendable, Hashable {
     public enum Kind: Sendable, Hashable {
         /// The region has been silent for at least `suspectAfter`.
         case suspect
-        /// The region is a demoted primary and is silent again.
+        /// The region is a demoted primary, and its heartbeats have stopped again.
         case failed
-        /// The first heartbeat came after a silence or a demotion.
+        /// The first heartbeat has arrived after a silence or a demotion.
         case recovering
-        /// Another heartbeat came, and the region is healthy again.
+        /// A further heartbeat has arrived, and the region is healthy again.
         case healthy
         /// The region is no longer the acting primary.
         ///
@@ -23,7 +23,7 @@ public struct FailoverEvent: Sendable, Hashable {
         /// `entries` is the number of entries that were acknowledged since the queue was last empty, or that the drain
         /// removed.
         case replayed(entries: UInt64)
-        /// The region is a healthy secondary again; `forced` says that this was possible only by force.
+        /// The region is a healthy secondary again; `forced` is true if the readmission needed `force`.
         case readmitted(forced: Bool)
         /// The region took over from the live region `replaced` in a planned switchover.
         case switchedOver(replaced: RegionID, epoch: UInt64, pending: QueueSummary)
@@ -37,7 +37,7 @@ public struct FailoverEvent: Sendable, Hashable {
         case resyncNeeded
         /// An operator confirmed that the region is up to date again.
         case resyncCleared
-        /// The detector itself was paused, so the silence of every region counts from zero again.
+        /// The failure detector itself was paused, so it has reset the silence of every region to zero.
         case detectorPaused
 
         /// The kind's name, such as `promoted`; it is stable, and can be used in log fields and files.
@@ -92,7 +92,7 @@ public struct Promotion: Sendable, Hashable {
     public var epoch: UInt64
     /// What happened, in order.
     public var events: [FailoverEvent]
-    /// How long the old primary was closed before the promotion, in milliseconds; nil if the change took one step.
+    /// The time from the end of lease grants to the promotion, in milliseconds; nil for a single-phase change.
     public var closedMilliseconds: Int64?
 
     /// Creates a promotion from its properties.

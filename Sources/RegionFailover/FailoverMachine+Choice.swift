@@ -1,22 +1,21 @@
 // The choice of the next primary.
 
 extension FailoverMachine {
-    /// What a failover would do now.
+    /// Previews a failover without changing anything.
     ///
-    /// The regions come in the order in which ``demoteAndPromote(_:ifEpoch:pending:now:)`` chooses them: by tier, then
-    /// healthy before recovering, then without `needsResync`, then not behind, then in declared order. A region is
-    /// behind if its oldest missing write has waited longer than `suspectAfterMilliseconds`. The regions that cannot
-    /// lead come last.
+    /// The regions are listed in the order in which ``demoteAndPromote(_:ifEpoch:pending:now:)`` chooses them: by tier,
+    /// then healthy before recovering, then those without `needsResync`, then those that are not behind, then in
+    /// declared order. A region is behind if its oldest queued write has waited longer than `suspectAfterMilliseconds`.
+    /// The regions that cannot be promoted come last.
     ///
     /// - Parameter pending: The summary of each region's queue.
-    /// - Returns: Every region, and what it lacks.
+    /// - Returns: Every region, with its backlog and any obstacle to its promotion.
     public func plan(pending: [RegionID: QueueSummary]) -> FailoverPlan { plan(pending, comparesAge: true) }
 
-    /// What a failover would do now; see ``plan(pending:)`` and
-    /// ``demoteAndPromote(_:comparesAge:ifEpoch:pending:now:)``.
+    /// Previews a failover; see ``plan(pending:)`` and ``demoteAndPromote(_:comparesAge:ifEpoch:pending:now:)``.
     package func plan(_ pending: [RegionID: QueueSummary], comparesAge: Bool) -> FailoverPlan {
         let first = candidates(pending, comparesAge: comparesAge)
-        // A secondary can still be forced to lead, so it comes before the other ones.
+        // Among the ineligible regions, secondaries come first, because `force` may still promote them.
         let others = (tiers.joined() + configuration.regions).compactMap { index(of: $0) }
         var order = first
         for index in others.filter({ regions[$0].role == .secondary }) + others where !order.contains(index) {
@@ -49,7 +48,7 @@ extension FailoverMachine {
         tiers.flatMap { tier in
             let live = tier.compactMap { index(of: $0) }.filter { obstacle(to: regions[$0], pending) == nil }
             let ranks = live.map { rank(of: regions[$0], pending[regions[$0].region] ?? .empty, comparesAge) }
-            // The declared order decides between equal ranks, on every replica.
+            // Break ties by the declared order, so that every replica makes the same choice.
             return live.indices.sorted { (ranks[$0], $0) < (ranks[$1], $1) }.map { live[$0] }
         }
     }

@@ -1,27 +1,32 @@
-// Changes of the acting primary in steps: close, wait for the leases, promote.
+// The two-phase change of primary: stop granting leases, wait until they have expired, then promote. `Closing`
+// describes the protocol and its invariant.
 //
-// The machine has no clock, so it cannot know that the wait is over. The process that gives the next step measures it.
+// The machine has no clock, so it cannot verify that the leases have expired. The process that submits the next step is
+// responsible for timing the wait.
 
 extension FailoverMachine {
-    /// The length of the lease that a region gets now, in milliseconds; nil if it gets none.
+    /// The duration of the lease to grant to a region now, in milliseconds; nil if the request must be refused.
     ///
-    /// Only the newest state may answer, as it is after the region's request has arrived.
+    /// Only the primary gets a lease, and only while no change of primary is pending. Grant a lease only from a
+    /// linearizable read, that is, from state that includes every command committed before the request arrived. A stale
+    /// replica could otherwise grant one after a change of primary has begun.
     public func lease(for region: RegionID) -> Int64? {
         guard region == actingPrimary, leases.closing == nil else { return nil }
         return configuration.leaseMilliseconds ?? LeaseRecord.offMilliseconds
     }
 
-    /// Begins a planned move of the lead, and returns the number of its closing.
+    /// Begins a planned switchover, and stops granting leases.
     ///
     /// - Parameters:
     ///   - target: A live secondary in a tier; its queue need not be empty yet.
-    ///   - withinMilliseconds: The time from the end of the leases to the deadline.
+    ///   - withinMilliseconds: The time from the expiry of the leases to the switchover's deadline.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
     ///   - pending: The summary of each region's queue.
     ///   - now: The time of the change.
-    /// - Returns: The number of the closing.
-    /// - Throws: ``FailoverError``, with `staleEpoch`, `unknownRegion`, `needsResync`, or `illegalTransition`: also
-    ///   during another closing, for a paused replay, and with leases for dead letters.
+    /// - Returns: The ``Closing/number`` of the pending change.
+    /// - Throws: ``FailoverError`` with `staleEpoch`, `unknownRegion`, `needsResync` or `illegalTransition`. The last
+    ///   means that the target is not eligible, the primary is not live, another change is pending, the target's replay
+    ///   is paused, or leases are in use and the target has dead letters.
     public mutating func closeForHandover(
         to target: RegionID,
         withinMilliseconds: Int64,
@@ -35,15 +40,17 @@ extension FailoverMachine {
         return close(.handover(to: target), withinMilliseconds, now)
     }
 
-    /// Begins a failover, and returns the number of its closing, which replaces any other one.
+    /// Begins a failover, which replaces any pending change, and stops granting leases.
     ///
     /// - Parameters:
     ///   - failed: The acting primary.
-    ///   - kind: A failover of either kind. An automatic one needs a suspect primary, and replaces only a handover.
+    ///   - kind: A requested or an automatic failover. An automatic one requires a suspect primary, and can replace
+    ///     only a switchover.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
     ///   - now: The time of the change.
-    /// - Returns: The number of the closing.
-    /// - Throws: ``FailoverError``, as ``demoteAndPromote(_:to:force:ifEpoch:pending:now:)``, or `noSecondaryAvailable`.
+    /// - Returns: The ``Closing/number`` of the pending change.
+    /// - Throws: ``FailoverError`` with the codes of ``demoteAndPromote(_:to:force:ifEpoch:pending:now:)``, or with
+    ///   `noSecondaryAvailable`.
     public mutating func closeForFailover(
         of failed: RegionID,
         _ kind: Closing.Kind,
@@ -62,12 +69,14 @@ extension FailoverMachine {
         return close(kind, 0, now)
     }
 
-    /// Moves a handover on to its next stage; a stage that it has reached changes nothing.
+    /// Advances a switchover to its next stage; repeating a stage that it has already reached has no effect.
     ///
     /// - Parameters:
-    ///   - number: The number of the closing.
-    ///   - stage: `asking` once the leases have ended, and `confirmed` for the old primary's answer after that.
-    /// - Throws: ``FailoverError`` with `illegalTransition` for another closing, or for an answer before the question.
+    ///   - number: The number of the pending change.
+    ///   - stage: `asking` once the leases have expired, then `confirmed` once the old primary has confirmed that all
+    ///     its writes are in the queues.
+    /// - Throws: ``FailoverError`` with `illegalTransition` if `number` is not the pending switchover, or if a stage
+    ///   would be skipped.
     public mutating func advanceClosing(_ number: UInt64, to stage: Closing.Stage) throws(FailoverError) {
         let closing = try closing(number)
         guard closing.isHandover, stage.rawValue <= closing.stage.rawValue + 1 else {
@@ -76,15 +85,19 @@ extension FailoverMachine {
         if stage.rawValue > closing.stage.rawValue { leases.closing?.stage = stage }
     }
 
-    /// Promotes the next primary; call it only after ``LeaseRecord/waitMilliseconds``, or if the old primary is off.
+    /// Completes a pending change by promoting the successor.
+    ///
+    /// Call this only when ``LeaseRecord/waitMilliseconds`` have passed since the change was committed, or when the old
+    /// primary is known to be off. The machine cannot check either condition.
     ///
     /// - Parameters:
-    ///   - number: The number of the closing.
+    ///   - number: The number of the pending change.
     ///   - pending: The summary of each region's queue.
     ///   - now: The time of the change.
-    /// - Returns: The promotion; nil if no region can take over, so that the failover is withdrawn.
-    /// - Throws: ``FailoverError`` with `illegalTransition` for another closing, or if the old primary has not confirmed a
-    ///   handover. A handover has the errors of its beginning too, and `replayPending`.
+    /// - Returns: The promotion; nil if no region can take over any more, in which case the failover is aborted.
+    /// - Throws: ``FailoverError`` with `illegalTransition` if `number` is not the pending change, or if the old
+    ///   primary has not confirmed a switchover. A switchover also repeats the checks of the target with which it
+    ///   began, and throws `replayPending` if the target's queue is not empty.
     public mutating func finishClosing(
         _ number: UInt64,
         pending: [RegionID: QueueSummary],
@@ -105,16 +118,16 @@ extension FailoverMachine {
         return try replace(actingPrimaryIndex, by: new, pending, now)
     }
 
-    /// Ends a closing without a promotion: the acting primary goes on in the same epoch.
+    /// Aborts a pending change: the primary and the epoch stay the same, and leases are granted again.
     ///
-    /// - Parameter number: The number of the closing.
-    /// - Throws: ``FailoverError`` with `illegalTransition` for another closing.
+    /// - Parameter number: The number of the pending change.
+    /// - Throws: ``FailoverError`` with `illegalTransition` if `number` is not the pending change.
     public mutating func withdrawClosing(_ number: UInt64) throws(FailoverError) {
         _ = try closing(number)
         leases.closing = nil
     }
 
-    /// Throws if a region cannot take over without a loss, however long its replay goes on.
+    /// Throws if a region cannot take over without losing writes, for a reason that waiting for replay does not fix.
     package func checkHandover(to target: RegionID, _ pending: [RegionID: QueueSummary]) throws(FailoverError) {
         let (new, queue) = (regions[try find(target)], pending[target] ?? .empty)
         try checkSwitchover(from: regions[actingPrimaryIndex], to: new)
@@ -131,7 +144,7 @@ extension FailoverMachine {
         guard !queue.needsResync else { throw .needsResync(target, ", and switch over.") }
     }
 
-    /// Refuses a promotion without a closing, while a lease can be valid.
+    /// Refuses a single-phase promotion while a lease may be outstanding.
     func checkNoLeases(_ attempted: String) throws(FailoverError) {
         guard leases.needsClosing else { return }
         var error = FailoverError.illegalTransition(
@@ -143,7 +156,7 @@ extension FailoverMachine {
         throw error
     }
 
-    /// Refuses a configuration that changes the lease or the successor during a closing.
+    /// Refuses a configuration that changes the lease duration or the successor's eligibility during a pending change.
     func checkClosing(allows new: FailoverConfiguration) throws(FailoverError) {
         guard let closing = leases.closing else { return }
         let keepsSuccessor = closing.successor.map { region in

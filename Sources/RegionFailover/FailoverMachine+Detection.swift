@@ -14,7 +14,7 @@ extension FailoverMachine {
         advance(to: now)
         regions[index].lastSeen = time
         let events = move(index, to: regions[index].stateAfterHeartbeat)
-        // The only reason for that failover was the region's silence.
+        // An automatic failover rests only on the primary's silence, so a heartbeat aborts it.
         if leases.closing?.kind == .automaticFailover, regions[index].role.isActingPrimary { leases.closing = nil }
         assertInvariants()
         return events
@@ -64,10 +64,10 @@ extension FailoverMachine {
         return tick(now: now)
     }
 
-    /// How long a failure detector may wait before its next tick.
+    /// How long the failure detector may sleep before its next tick, in milliseconds.
     package func millisecondsUntilTick(now: Timestamp) -> Int64 {
         let limit = configuration.suspectAfterMilliseconds
-        // Nobody writes during a closing, or while the acting primary is dead. So end both soon.
+        // No region accepts writes during a pending change or while the primary is down, so tick sooner in both cases.
         let silence = max(0, now.milliseconds(since: regions[actingPrimaryIndex].lastSeen))
         let due = leases.closing != nil ? 50 : silence < limit ? limit - silence : .max
         return max(1, min(limit / 4, due))

@@ -1,5 +1,5 @@
 extension FailoverMachine {
-    /// Verifies that the state does not contradict itself.
+    /// Verifies the invariants of the machine's state.
     ///
     /// A machine that was created or restored always passes. Call this where the state changes in another way, such as
     /// through a replicated log, to stop before a wrong state spreads.

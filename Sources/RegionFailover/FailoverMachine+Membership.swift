@@ -1,9 +1,9 @@
 extension FailoverMachine {
     /// Readmits a region that has caught up, as a healthy secondary.
     ///
-    /// If the region is a healthy secondary already, it only counts as seen now, and there is no event. `force`
-    /// overrides the region's health, its outstanding writes and its need of a resync, but never the role of the acting
-    /// primary. Outstanding writes stay in the queue, and the need of a resync stays until it is cleared.
+    /// If the region is a healthy secondary already, only its last-seen time is updated, and there is no event. `force`
+    /// skips the checks of the region's health, its backlog and its resync flag, but cannot readmit the acting primary.
+    /// Outstanding writes stay in the queue, and the resync flag stays set until it is cleared.
     ///
     /// - Parameters:
     ///   - region: The region to readmit.
@@ -47,9 +47,9 @@ extension FailoverMachine {
         return [FailoverEvent(kind: .readmitted(forced: obstacle != nil), at: time, region: region)]
     }
 
-    /// The `maximumPending` to advise for a region with a queue of `entries` writes.
+    /// The `maximumPending` to recommend for a region with a queue of `entries` writes.
     ///
-    /// Under load the queue is never empty, so this allows for the writes that are on their way.
+    /// Under load the queue is never empty, so this leaves room for the writes in flight.
     package static func advisedMaximumPending(_ entries: UInt64) -> UInt64 { max(1000, 2 * entries) }
 
     /// The reason why a region cannot be readmitted without force; nil if there is none.
@@ -80,17 +80,17 @@ extension FailoverMachine {
     ///
     /// - Parameters:
     ///   - new: The complete new configuration.
-    ///   - force: Whether to remove regions that have outstanding or parked writes.
+    ///   - force: Whether to remove regions that have queued writes or dead letters.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
     ///   - pending: The summary of each region's queue.
     ///   - now: The time of the change.
     /// - Returns: `configured`, with the regions in byte order; no event if `new` equals the current configuration.
     /// - Throws: In this order ``FailoverError/Code-swift.struct/staleEpoch``,
     ///   ``FailoverError/Code-swift.struct/invalidConfiguration``,
-    ///   ``FailoverError/Code-swift.struct/illegalTransition`` when the acting primary would be removed, or if the lease
-    ///   or the successor would change during a closing, and
+    ///   ``FailoverError/Code-swift.struct/illegalTransition`` if the acting primary would be removed, or if the lease
+    ///   duration or the successor's eligibility would change during a pending change of primary, and
     ///   ``FailoverError/Code-swift.struct/replayPending`` for the first region, in byte order, that would be removed
-    ///   with outstanding or parked writes.
+    ///   with queued writes or dead letters.
     public mutating func configure(
         _ new: FailoverConfiguration,
         force: Bool = false,

@@ -1,14 +1,15 @@
 extension FailoverMachine {
     /// Demotes the acting primary and promotes the best secondary.
     ///
-    /// The health of the acting primary does not matter: the operator or the detector has decided. ``plan(pending:)``
-    /// says which region comes first, and why others cannot lead. Outstanding writes do not prevent a promotion; the
-    /// event has their number.
+    /// The health of the acting primary is not checked, because the operator or the failure detector has already
+    /// decided. ``plan(pending:)`` shows which region is chosen, and why others are not eligible. Outstanding writes do
+    /// not prevent a promotion; the event reports their number.
     ///
     /// The old primary becomes a demoted primary in the state failed. The new primary is healthy and counts as seen
     /// now, so that it does not become suspect at once.
     ///
-    /// With leases, this and the other promotions in one step are refused: see ``closeForFailover(of:_:ifEpoch:now:)``.
+    /// While leases are in use, this and the other single-phase promotions throw `illegalTransition`. Use
+    /// ``closeForFailover(of:_:ifEpoch:now:)`` instead.
     ///
     /// - Parameters:
     ///   - failed: The acting primary.
@@ -31,8 +32,8 @@ extension FailoverMachine {
 
     /// Demotes the acting primary and promotes the best secondary.
     ///
-    /// `comparesAge`: Whether a region that is behind comes after the others of its tier. Replicas of a log with older
-    /// rules ignore it, so that all of them choose the same region.
+    /// `comparesAge` says whether a lagging region ranks below the others of its tier. It is off for a replicated log
+    /// that uses older rules, so that all replicas choose the same region.
     package mutating func demoteAndPromote(
         _ failed: RegionID,
         comparesAge: Bool,
@@ -62,7 +63,7 @@ extension FailoverMachine {
     /// - Returns: Both regions, the new epoch, and the events `demoted` and `promoted`, both with that epoch.
     /// - Throws: In this order ``FailoverError/Code-swift.struct/staleEpoch``,
     ///   ``FailoverError/Code-swift.struct/unknownRegion``, ``FailoverError/Code-swift.struct/illegalTransition`` when
-    ///   `failed` is not the acting primary or `successor` cannot lead, and
+    ///   `failed` is not the acting primary or `successor` is not eligible, and
     ///   ``FailoverError/Code-swift.struct/invariantViolated`` when the epoch has reached its maximum.
     public mutating func demoteAndPromote(
         _ failed: RegionID,

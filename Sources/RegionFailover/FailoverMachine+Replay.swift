@@ -1,4 +1,4 @@
-// The marks that these commands set and clear are stored with the queues. The machine only decides whether a mark
+// The flags that these commands set and clear are stored with the queues. The machine only decides whether a flag
 // changes, and returns the event.
 
 extension FailoverMachine {
@@ -6,7 +6,7 @@ extension FailoverMachine {
     ///
     /// - Parameters:
     ///   - region: The region whose replay is to be paused.
-    ///   - pending: The summary of each region's queue, with its current marks.
+    ///   - pending: The summary of each region's queue, with its current flags.
     ///   - now: The time of the change.
     /// - Returns: `paused`, after which the caller pauses the queue; no event if the queue is paused already.
     /// - Throws: ``FailoverError/Code-swift.struct/unknownRegion``.
@@ -22,7 +22,7 @@ extension FailoverMachine {
     ///
     /// - Parameters:
     ///   - region: The region whose replay is to be resumed.
-    ///   - pending: The summary of each region's queue, with its current marks.
+    ///   - pending: The summary of each region's queue, with its current flags.
     ///   - now: The time of the change.
     /// - Returns: `resumed`, after which the caller resumes the queue; no event if the queue is not paused.
     /// - Throws: ``FailoverError/Code-swift.struct/unknownRegion``.
@@ -34,16 +34,16 @@ extension FailoverMachine {
         try mark(region, .resumed, isChange: pending[region]?.isPaused == true, now: now)
     }
 
-    /// Decides whether a command to clear the resync mark of a region has an effect.
+    /// Decides whether a command to clear the resync flag of a region has an effect.
     ///
-    /// The command says that an operator has brought the region up to date by other means. Nothing else clears the
-    /// mark: neither a promotion nor a forced readmission.
+    /// With this command, an operator asserts that the region has been brought up to date by other means. Neither a
+    /// promotion nor a forced readmission clears the flag.
     ///
     /// - Parameters:
     ///   - region: The region that has been resynced.
-    ///   - pending: The summary of each region's queue, with its current marks.
+    ///   - pending: The summary of each region's queue, with its current flags.
     ///   - now: The time of the change.
-    /// - Returns: `resyncCleared`, after which the caller clears the mark; no event if there is no mark.
+    /// - Returns: `resyncCleared`, after which the caller clears the flag; no event if the flag is not set.
     /// - Throws: ``FailoverError/Code-swift.struct/unknownRegion``.
     public mutating func clearResync(
         _ region: RegionID,

@@ -1,7 +1,7 @@
 extension FailoverMachine {
     /// The complete state of a machine, to be stored and restored.
     public struct Snapshot: Sendable, Hashable {
-        /// The regions of the deployment, and the settings of their failover.
+        /// The regions of the deployment and its failover settings.
         public var configuration: FailoverConfiguration
         /// The fencing epoch.
         public var epoch: UInt64
@@ -11,7 +11,7 @@ extension FailoverMachine {
         public var lastTick: Timestamp?
         /// Every region's status, in byte order of the names.
         public var regions: [RegionSnapshot]
-        /// The leases of this epoch, and the change of the acting primary that is under way.
+        /// The lease state of this epoch, including any pending change of primary.
         public var leases = LeaseRecord()
 
         /// Creates a snapshot from its properties; the regions can be in any order.
@@ -62,7 +62,7 @@ extension FailoverMachine {
         self.lastTick = snapshot.lastTick
         self.regions = snapshot.regions.sorted { $0.region < $1.region }
         leases = snapshot.leases
-        // A snapshot that a program has put together itself has no record of leases.
+        // A snapshot built with the public initialiser has an empty lease record, so apply the configured duration.
         leases.longestMilliseconds = max(leases.longestMilliseconds, configuration.leaseMilliseconds ?? 0)
         try checkInvariants()
     }

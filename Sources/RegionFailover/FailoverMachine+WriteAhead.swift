@@ -1,5 +1,5 @@
-// Promotions for write-ahead replication. They need no closing: the store accepts log entries only from the acting
-// primary, so a former primary cannot commit even while its lease is valid.
+// Promotions for write-ahead replication. They need not wait for leases to expire: the store accepts log entries only
+// from the acting primary, so a former primary cannot commit even while its lease is valid.
 
 extension FailoverMachine {
     /// Replaces an acting primary whose database differs from the log, if another region can take over.

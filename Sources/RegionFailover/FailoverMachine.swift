@@ -1,22 +1,22 @@
-/// Decides which region is the acting primary, from heartbeats, operators' commands and the time that the caller
-/// passes.
+/// A deterministic state machine that decides which region is the primary, from heartbeats and operator commands.
 ///
 /// The machine is a value: it reads no clock, takes no lock and does no I/O. Each command changes the value and returns
 /// the ``FailoverEvent``s that describe the change, in order. The machine stores neither history nor queues. The caller
 /// stores the events, and passes summaries of the queues, which it reads in the same transaction. The same calls always
-/// give the same events and the same value. So commands can be replicated, and a failed run can be repeated.
+/// produce the same events and the same state, so commands can be replicated through a log, and a failed run can be
+/// reproduced.
 ///
 /// The last parameter of every command is the time. If `now` is before the machine's ``time``, the command uses
 /// ``time`` instead. A command that throws changes nothing, not even the time. A region that is missing in `pending`
 /// counts as a region with an empty queue.
 public struct FailoverMachine: Sendable, Hashable {
-    /// The regions of the deployment, and the settings of their failover.
+    /// The regions of the deployment and its failover settings.
     public internal(set) var configuration: FailoverConfiguration
-    /// The fencing epoch: it starts at 1 and grows by one with every change of the acting primary.
+    /// The epoch, which serves as a fencing token: it starts at 1 and grows by one with every change of primary.
     public internal(set) var epoch: UInt64
     /// The time of the last command that succeeded.
     public internal(set) var time: Timestamp
-    /// The leases of this epoch, and the change of the acting primary that is under way.
+    /// The lease state of this epoch, including any pending change of primary.
     public internal(set) var leases = LeaseRecord()
     /// The time of the last ``tick(now:)``; nil before the first.
     var lastTick: Timestamp?
@@ -27,10 +27,11 @@ public struct FailoverMachine: Sendable, Hashable {
 
     /// Creates the machine of a new deployment.
     ///
-    /// The first primary is primary, all others are secondary, all are healthy and were seen at `now`; the epoch is 1.
+    /// The initial primary gets the role `primary`, and every other region is a secondary. All regions are healthy and
+    /// count as seen at `now`, and the epoch is 1.
     ///
     /// - Parameters:
-    ///   - configuration: The regions, and the settings of their failover.
+    ///   - configuration: The regions and the failover settings.
     ///   - now: The time at which the deployment begins.
     /// - Throws: ``FailoverError/Code-swift.struct/invalidConfiguration``, naming the field.
     public init(configuration: FailoverConfiguration, now: Timestamp) throws(FailoverError) {
@@ -66,7 +67,7 @@ public struct FailoverMachine: Sendable, Hashable {
     ///
     /// This is for a caller whose clock was wrong.
     ///
-    /// - Parameter now: The right time.
+    /// - Parameter now: The correct time.
     /// - Returns: `detectorPaused`.
     package mutating func setTime(_ now: Timestamp) -> [FailoverEvent] {
         if let left = leases.closing?.deadline.milliseconds(since: time) {
@@ -139,7 +140,7 @@ extension FailoverMachine {
     /// fenced.
     ///
     /// - Parameter expected: The epoch that the caller expects; nil skips the check.
-    /// - Throws: ``FailoverError/Code-swift.struct/staleEpoch`` with the current epoch, if that is another one.
+    /// - Throws: ``FailoverError/Code-swift.struct/staleEpoch`` with the current epoch, if it differs from `expected`.
     public func checkEpoch(_ expected: UInt64?) throws(FailoverError) {
         guard let expected else { return }
         guard expected == epoch else { throw .staleEpoch(expected, current: epoch) }

@@ -1,16 +1,16 @@
-/// What a failover would do at one moment: which region would lead, and what each region lacks.
+/// A preview of a failover: which region would be promoted, and which writes each region is missing.
 public struct FailoverPlan: Sendable, Hashable {
     /// One region of a plan.
     public struct Region: Sendable, Hashable {
         /// Its role, its state and when it was last seen.
         public var status: RegionStatus
-        /// How long nothing has been heard from it, in milliseconds: no heartbeat, and no delivery.
+        /// The time since the last heartbeat of the region or the last delivery to it, in milliseconds.
         public var silenceMilliseconds: Int64
         /// The writes and dead letters that it has not received.
         public var pending: QueueSummary
-        /// The writes that were dropped or damaged, so that no replay brings them.
+        /// The number of writes that were dropped or damaged, and that replay therefore cannot deliver.
         ///
-        /// They count since the region was added, also after the region got their data in another way.
+        /// The count is cumulative since the region was added; a resync does not reset it.
         public var lost: UInt64 = 0
         /// Whether its oldest missing write has waited longer than `suspectAfterMilliseconds`.
         public var isBehind: Bool
@@ -25,9 +25,9 @@ public struct FailoverPlan: Sendable, Hashable {
     /// Every region, in the order of choice; those that cannot be promoted come last.
     public var regions: [Region]
 
-    /// The first region that could lead if it sent a heartbeat; nil if there is none.
+    /// The first silent secondary that a heartbeat would make eligible; nil if there is none.
     public var silentCandidate: RegionID?
 
-    /// The region that would lead; nil if none can.
+    /// The region that would be promoted; nil if none is eligible.
     public var successor: RegionID? { regions.first { $0.obstacle == nil }?.status.region }
 }

@@ -5,7 +5,7 @@ public struct QueueSummary: Sendable, Hashable {
 
     /// How many writes the region has not received.
     public var entries: UInt64
-    /// Their payload, uncompressed, in bytes.
+    /// The total uncompressed payload size of those writes, in bytes.
     public var bytes: UInt64
     /// How long the oldest of them has waited at the time of the call, in milliseconds; 0 when there is none.
     public var oldestMilliseconds: Int64

@@ -1,7 +1,8 @@
 /// The name of a region, such as `eu-west-1`.
 ///
 /// A name has 1 to ``lengthMax`` bytes out of `A-Z a-z 0-9 . _ -`. Names are ordered by their bytes, like the keys on
-/// disk. Only ASCII is allowed, because Swift's `String` treats some texts with different bytes as equal.
+/// disk. Only ASCII is allowed, because Swift's `String` treats canonically equivalent Unicode strings as equal even if
+/// their bytes differ.
 public struct RegionID: Sendable, Hashable {
     /// The maximum length of a name, in bytes.
     public static let lengthMax = 63

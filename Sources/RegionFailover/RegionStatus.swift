@@ -1,10 +1,10 @@
 /// The current role of a region.
 public enum RegionRole: String, Sendable, Hashable, CaseIterable {
-    /// Accepts local writes, since the deployment was created.
+    /// The initial primary, which has accepted local writes since the deployment was created.
     case primary
     /// Receives writes from the acting primary, and can be promoted.
     case secondary
-    /// Accepts local writes, since it was promoted.
+    /// A region that has become the acting primary by a promotion, and accepts local writes.
     case promotedSecondary
     /// Was the acting primary until it was demoted; must be readmitted before it can be promoted again.
     case demotedPrimary
@@ -14,9 +14,9 @@ public enum RegionRole: String, Sendable, Hashable, CaseIterable {
     /// This holds for exactly one region of a deployment.
     public var isActingPrimary: Bool { self == .primary || self == .promotedSecondary }
 
-    /// Whether a region with this role and `state` must be readmitted before it can lead.
+    /// Whether a region with this role and `state` is a demoted primary that sends heartbeats again.
     ///
-    /// It was demoted, and it answers again.
+    /// Such a region must be readmitted before it can be promoted.
     package func awaitsReadmission(_ state: RegionState) -> Bool { self == .demotedPrimary && state == .recovering }
 }
 
@@ -26,7 +26,7 @@ public enum RegionState: String, Sendable, Hashable, CaseIterable {
     case healthy
     /// No heartbeat has come for at least `suspectAfter`.
     case suspect
-    /// Demoted, with no heartbeat since; or demoted earlier and silent again.
+    /// The region was demoted, and has sent no heartbeat since or has fallen silent again.
     case failed
     /// Sends heartbeats again, but does not count as healthy yet.
     case recovering
@@ -56,7 +56,7 @@ public struct RegionStatus: Sendable, Hashable {
         self.lastSeen = lastSeen
     }
 
-    /// Whether the region must be readmitted before it can lead, because it was demoted, and answers again.
+    /// Whether the region is a demoted primary that sends heartbeats again, and so is waiting to be readmitted.
     package var awaitsReadmission: Bool { role.awaitsReadmission(state) }
 }
 
