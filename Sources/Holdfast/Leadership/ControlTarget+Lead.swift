@@ -3,10 +3,10 @@ package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
 
-// What both controllers do for the writers of the regions.
+// Lease grants and primary lookups, shared by the standalone and the replicated controller.
 
 extension ControlTarget {
-    /// The machine as this process knows it; throws if it cannot change any more.
+    /// This process's copy of the machine, which may be stale; throws if the store is unusable or not configured.
     func present() throws(HoldfastError) -> FailoverMachine {
         try store.checkUsable()
         guard let machine else {
@@ -15,51 +15,53 @@ extension ControlTarget {
         return machine
     }
 
-    /// Answers the request for a lease.
+    /// Handles a lease request: records it as a heartbeat, advances any pending change, and grants or refuses.
     package func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease {
         let region = request.region
         guard try present().configuration.regions.contains(region) else { throw .unknownRegion(region) }
-        // The answer is right also if these steps fail, such as on a full disk. The next request tries again.
+        // The response is correct even if these steps fail, for example on a full disk. The next request retries them.
         _ = try? await perform(.heartbeat(region), adding: [])
         if let step = leases.confirmation(by: request, try present()) {
             _ = try? await execute(step, by: "a lease request")
         }
         await endOverdueClosing()
-        // A refusal is safe from any state.
+        // A refusal is safe even from stale state. A grant needs a linearizable read, because a change of primary may
+        // have been committed that this replica has not applied yet.
         let known = try present()
         var lease = Lease(known.lease(for: region) == nil ? known : try await newest(), for: region)
         if lease.validMilliseconds > 0, lease.lead.epoch > 1 { lease.backlog = try await backlog(of: lease.lead) }
         return lease
     }
 
-    /// The length of the primary's queue, if its first write was queued before the promotion.
+    /// The length of the primary's queue if its oldest write was queued before the promotion; otherwise nil.
     ///
-    /// Later writes do not count: a former primary can relay one at any time, and it may never apply.
+    /// A queue with only later writes does not count as a backlog: a former primary can relay such a write at any time,
+    /// and the new primary may never be able to apply it.
     private func backlog(of lead: Lead) async throws(HoldfastError) -> UInt64? {
         try await read { (view) throws(HoldfastError) in
             guard !view.superblock.hasWAL, let row = try view.regionRow(lead.region), row.entries > 0 else {
                 return nil
             }
-            // A deployment without a history does not know the time of the promotion.
+            // Without a history, the time of the promotion is unknown, so any queued write counts as a backlog.
             let promoted = view.retainedChanges().changes.last { $0.event.lead != nil }?.event.at
             return promoted.map { row.oldestEnqueuedAt <= $0 } ?? true ? row.entries : nil
         }
     }
 
-    /// The lead, once its epoch is above `epoch`, or after the time.
+    /// Long-polls for the primary: returns once the epoch exceeds `epoch`, or when the timeout expires.
     package func lead(after epoch: UInt64?, within milliseconds: Int64) async throws(HoldfastError) -> Lead {
         let end = System.elapsedMilliseconds + milliseconds
         while true {
             let version = leases.promotions.version(of: nil)
             let (lead, left) = (Lead(try present()), end - System.elapsedMilliseconds)
-            // A replica can be behind the caller.
+            // Compare with `<=`, because a lagging replica can have a lower epoch than the caller has seen.
             guard let epoch, lead.epoch <= epoch, left > 0, !Task.isCancelled else { return lead }
-            // Only a standalone controller signals its promotions.
+            // Only a standalone controller signals its promotions, so a replica polls at short intervals.
             await leases.promotions.wait(for: nil, after: version, atMost: min(left, isReplica ? 20 : 1000))
         }
     }
 
-    /// The present lead and each later one, until the store is closed.
+    /// A stream of the current primary and each later one, which ends when the store is closed.
     package var leads: AsyncStream<Lead> {
         let last = Lock<UInt64?>(nil)
         return AsyncStream {
@@ -71,7 +73,8 @@ extension ControlTarget {
                     last.withLock { $0 = lead.epoch }
                     return lead
                 } catch {
-                    // A replica gets its deployment later, and closes a store when it takes a snapshot.
+                    // Retry transient errors: a replica may not be configured yet, and it closes its old store when it
+                    // installs a snapshot.
                     guard error.code == .notConfigured || self.isReplica && (try? self.store.checkUsable()) != nil
                     else { return nil }
                     try? await Task.sleep(for: .milliseconds(100))
@@ -81,7 +84,9 @@ extension ControlTarget {
         }
     }
 
-    /// Holds back an append for the target of a handover without leases, since nothing else stops its writer.
+    /// Delays an append to the target of a switchover without leases, until the switchover ends or times out.
+    ///
+    /// Without leases, nothing else stops the old primary's writers, so the target's queue might never become empty.
     package func waitOutHandover(to regions: [RegionID]) async {
         while let record = machine?.leases, let closing = record.closing, !record.needsClosing, now <= closing.deadline,
             closing.successor.map(regions.contains) == true, (try? await Task.sleep(for: .milliseconds(2))) != nil

@@ -4,23 +4,28 @@ package import ReplayFormat
 package import ReplayStore
 internal import Synchronization
 
-/// Drives one change of the acting primary: in one step if it can, and otherwise through a closing.
+/// Drives one failover or switchover from the request to the promotion.
+///
+/// Without leases, a single command is usually enough. Otherwise this runs the two-phase protocol that `Closing`
+/// describes: commit the pending change, wait until the leases have expired, then commit the promotion. Each step is a
+/// separate command that names the change by its number, so another process can complete, abort or replace the change
+/// at any point. The loops therefore read the machine again on every iteration.
 package struct LeadChange {
-    /// The time from the end of the leases to the deadline of a handover, unless the caller gives another one.
+    /// The default time from the expiry of the leases to a switchover's deadline, in milliseconds.
     package static let withinMilliseconds: Int64 = 5000
-    /// The age of the target's oldest missing write below which the old primary is closed, in milliseconds.
+    /// The target's replication lag must be below this many milliseconds before a switchover stops the writers.
     private static let behindMilliseconds: Int64 = 1000
 
     private let target: any ControlTarget
     private let cause: LeadCause?
     private let tell: (LeadProgress) -> Void
-    /// The last progress, and when it was told.
+    /// The latest progress, and when the callback was last called.
     private var told: (progress: LeadProgress, at: Int64)?
 
     /// Prepares a change.
     ///
-    /// `cause`: The source of the change, for the log and the history; nil for a call of the library.
-    /// `progress`: Called when the reason of a wait changes, and once a second.
+    /// `cause` is the origin of the change, for the log and the history; it is nil for a library call. `progress` is
+    /// called whenever the stage changes, and once a second.
     package init(
         _ target: any ControlTarget,
         cause: LeadCause? = nil,
@@ -33,7 +38,7 @@ package struct LeadChange {
         cause.map { $0.caller + ($0.reason.isEmpty ? "" : ", because: \($0.reason)") } ?? "a call"
     }
 
-    /// Does what `switchover`, `demoteAndPromote` or `replacePrimary` asks for.
+    /// Runs a `switchover`, `demoteAndPromote` or `replacePrimary` command to completion.
     package consuming func run(_ command: FailoverCommand, within: Int64 = withinMilliseconds)
         async throws(HoldfastError) -> Promotion
     {
@@ -42,7 +47,7 @@ package struct LeadChange {
                 return try await execute(command: command).promotion
             }
         } catch {
-            // Leases were turned on meanwhile, or a replay can empty the queue.
+            // Fall back to two phases if leases were turned on meanwhile, or if a running replay can empty the queue.
             let isSent = error.code == .replayPending && error.region.map(target.isSent) == true
             guard isSent || error.field == FailoverConfiguration.leaseField else { throw error }
         }
@@ -57,7 +62,7 @@ package struct LeadChange {
         }
     }
 
-    // MARK: A failover
+    // MARK: Failover
 
     private mutating func failOver(_ failed: RegionID, _ kind: Closing.Kind, _ ifEpoch: UInt64?)
         async throws(HoldfastError) -> Promotion
@@ -67,7 +72,8 @@ package struct LeadChange {
         while true {
             let machine = try target.present()
             guard machine.leases.closing?.number == number else {
-                // Somebody has said that the primary is off, or another process has waited long enough.
+                // Another caller has ended this change. If the primary has changed, the failover has succeeded: an
+                // operator asserted that the primary is off, or another process finished its wait first.
                 guard machine.actingPrimary != failed else { throw Self.overtaken(number, machine) }
                 let done = Promotion(failed: failed, promoted: machine.actingPrimary, epoch: machine.epoch, events: [])
                 return timed(done, since: start)
@@ -89,7 +95,7 @@ package struct LeadChange {
         }
     }
 
-    /// Finishes the failover with this closing at once.
+    /// Completes the pending failover `number` without waiting for the leases to expire.
     package func finishAtOnce(_ number: UInt64, of failed: RegionID) async throws(HoldfastError) -> Promotion {
         let machine = try await target.newest()
         guard machine.actingPrimary == failed, let closing = machine.leases.closing, closing.number == number,
@@ -117,7 +123,7 @@ package struct LeadChange {
         return promotion
     }
 
-    // MARK: A planned move
+    // MARK: Switchover
 
     private mutating func handOver(to region: RegionID, _ ifEpoch: UInt64?, within: Int64) async throws(HoldfastError)
         -> Promotion
@@ -131,14 +137,18 @@ package struct LeadChange {
         do throws(HoldfastError) {
             return try await finishHandover(number, to: region, within: within)
         } catch {
-            // Withdraw in a new task, since this one may be cancelled. If that fails, the deadline ends the closing.
+            // Abort in a new task, because this one may be cancelled. If that fails too, the switchover is aborted at
+            // its deadline.
             await Task { [target, caller] in _ = try? await target.execute(.closing(.withdraw(number)), by: caller) }
                 .value
             throw error
         }
     }
 
-    /// Waits while writes go on, until the region is less than a second behind; gives up if it stops gaining.
+    /// Waits, while writes continue, until the target's replication lag is below one second.
+    ///
+    /// This keeps the later write outage short. It throws if neither the lag nor the queue shrinks for `within`
+    /// milliseconds.
     private mutating func catchUp(_ region: RegionID, _ ifEpoch: UInt64?, within: Int64) async throws(HoldfastError) {
         var best = (age: Int64.max, entries: UInt64.max, at: System.elapsedMilliseconds)
         var machine = try await target.newest()
@@ -179,7 +189,7 @@ package struct LeadChange {
                 do throws(HoldfastError) {
                     return timed(try await execute(.finish(number)).promotion, since: start)
                 } catch {
-                    // Another write has come.
+                    // Another write was queued after the poll, so keep waiting.
                     guard error.code == .replayPending else { throw error }
                 }
             }
@@ -190,7 +200,7 @@ package struct LeadChange {
         }
     }
 
-    /// Reads what the region lacks; throws if it cannot take over.
+    /// Records the target's backlog in `progress`; throws if the target can no longer take over.
     private func poll(at region: RegionID, _ machine: FailoverMachine, _ progress: inout LeadProgress)
         async throws(HoldfastError)
     {
@@ -209,7 +219,7 @@ package struct LeadChange {
         try await target.execute(command.caused(by: cause, version: target.commandVersion), by: caller)
     }
 
-    /// The promotion with the time for which the old primary was closed.
+    /// Adds to a promotion the time that has passed since lease grants stopped.
     private func timed(_ promotion: Promotion, since start: Int64) -> Promotion {
         var promotion = promotion
         promotion.closedMilliseconds = target.source.elapsedMilliseconds - start
@@ -233,7 +243,7 @@ package struct LeadChange {
         if isDue { tell(progress) }
     }
 
-    /// Waits until the next look; false if the task is cancelled.
+    /// Sleeps for one polling interval; returns false if the task is cancelled.
     private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(5))) != nil }
 
     private func late(_ region: RegionID, _ within: Int64) -> HoldfastError {

@@ -7,20 +7,31 @@ internal import ReplayStore
 public import ServiceLifecycle
 #endif  // ServiceLifecycleSupport
 
-/// Keeps the lease of one process, and lets it write only while its region leads.
+/// Renews the lease of one process, and admits its writes only while its region is the primary.
 ///
-/// Run ``run()`` in each process that can accept writes, in all regions, and wrap each write in
-/// ``write(waitMilliseconds:_:)``. Its requests are the region's heartbeats too. See `Documentation/Leases.md`.
+/// Call ``run()`` in every process that can accept writes, in all regions, and wrap each write in
+/// ``write(waitMilliseconds:_:)``. The lease requests also serve as the region's heartbeats.
+///
+/// A lease is a time-limited permission to write. The keeper measures it on its own monotonic clock from the moment
+/// before it sent the request, so network delay can only shorten the lease, and no clocks need to be synchronised. A
+/// write may begin only in the first half of the lease, which leaves it the second half to commit. Before the
+/// controller promotes another region, it stops granting leases and waits for the lease duration plus 25 %. The
+/// invariant is that two regions never write at the same time, even if the old primary is cut off from the controller.
+///
+/// The invariant requires that leases are turned on in the configuration, that each write commits within half a lease,
+/// and that this process's clock runs at most 20 % slower than the controller's. The keeper cannot stop a write that
+/// stalls for longer. To guard against that, pass the epoch to your storage as a fencing token. See
+/// `Documentation/Leases.md`.
 public final class LeadKeeper: Sendable {
     private struct State: Sendable {
-        /// The last answer; nil before the first one.
+        /// The controller's latest response; nil before the first one.
         var answer: Lease?
-        /// The epoch of the lease, and until when a write may begin, by the clock of ``time``.
+        /// The epoch of the lease, and the time on the clock of ``time`` until which a write may begin.
         var grant: (epoch: UInt64, until: Int64)?
         var writes = 0
-        /// Why the last request has failed.
+        /// Why the last request failed; nil if it succeeded.
         var failure: String?
-        /// How many requests in a row have had no answer in time.
+        /// The number of requests that have timed out since the last response.
         var timeouts = 0
     }
 
@@ -32,7 +43,7 @@ public final class LeadKeeper: Sendable {
     private let logger: Logger
     /// Whether a promoted region writes only after it has received the writes of its predecessor.
     private let waitsForBacklog: Bool
-    /// Below 2^53, since some decoders of JSON round greater numbers.
+    /// The random ID of this process; it is below 2^53, because some JSON decoders round larger integers.
     private let process = UInt64.random(in: 1..<1 << 53)
     private let state = Lock(State())
     private let answers = QueueSignal()
@@ -42,8 +53,8 @@ public final class LeadKeeper: Sendable {
     /// - Parameters:
     ///   - controller: The standalone or the replicated controller.
     ///   - region: The region of this process.
-    ///   - isDrained: Whether everything that the region has committed is in the queues, such as when its outbox is empty.
-    ///     A planned move waits for that. Leave it out if each `write` appends before it returns.
+    ///   - isDrained: Returns whether everything that the region has committed is in the queues, for example because
+    ///     its outbox is empty. A switchover waits for this. Omit it if each `write` appends before it returns.
     public convenience init(
         _ controller: some DeploymentController,
         region: RegionID,
@@ -52,15 +63,15 @@ public final class LeadKeeper: Sendable {
         self.init(region: region, ask: { try await controller.lease($0) }, isDrained: isDrained)
     }
 
-    /// Creates a keeper that reaches its controller by your transport.
+    /// Creates a keeper that reaches its controller through a transport that you provide.
     ///
     /// - Parameters:
     ///   - region: The region of this process.
-    ///   - time: A clock that also runs while the machine sleeps. The wall clock is not used.
-    ///   - logger: Gets a line when requests begin to fail.
-    ///   - ask: Gives a request to ``DeploymentController/lease(_:)``, and returns the answer to that very request. It must
-    ///     end soon after its task is cancelled.
-    ///   - isDrained: Whether everything that the region has committed is in the queues.
+    ///   - time: A monotonic clock that also runs while the machine is suspended. The wall clock is not used.
+    ///   - logger: Receives a warning when requests begin to fail.
+    ///   - ask: Delivers a request to ``DeploymentController/lease(_:)``, and returns the response to that same
+    ///     request, never a cached one. It must return promptly when its task is cancelled.
+    ///   - isDrained: Returns whether everything that the region has committed is in the queues.
     public convenience init(
         region: RegionID,
         time: any TimeSource = SystemTime(),
@@ -83,19 +94,21 @@ public final class LeadKeeper: Sendable {
         self.waitsForBacklog = waitsForBacklog
     }
 
-    /// The lead by the last answer; nil before the first one.
+    /// The primary and the epoch in the controller's latest response; nil before the first one.
     ///
     /// The value can be outdated. Use it to redirect clients; only `write` decides whether this region may write.
     public var lead: Lead? { state.withLock { $0.answer?.lead } }
 
-    /// Runs `body` if this region leads, and no other one can lead for half a lease.
+    /// Runs `body` if this region holds a lease that is valid for at least half its duration.
     ///
     /// - Parameters:
-    ///   - waitMilliseconds: How long to wait for a lease, unless another region is known to lead.
-    ///   - body: Commits to your database, and appends. It gets the epoch, and must commit within half a lease.
+    ///   - waitMilliseconds: How long to wait for a lease. The call does not wait if another region is known to be the
+    ///     primary and no change of primary is pending.
+    ///   - body: Commits to your database and appends to the queues. It receives the epoch, and must commit within half
+    ///     the lease duration.
     /// - Returns: The result of `body`.
-    /// - Throws: ``HoldfastError`` with `notLeader` if `body` has not run; ``HoldfastError/region`` is the acting primary,
-    ///   as far as it is known. Otherwise the error of `body`.
+    /// - Throws: ``HoldfastError`` with `notLeader` if `body` has not run; ``HoldfastError/region`` is the acting
+    ///   primary, as far as it is known. Otherwise the error of `body`.
     public func write<Value>(waitMilliseconds: Int64 = 0, _ body: (_ epoch: UInt64) async throws -> Value) async throws
         -> Value
     {
@@ -104,7 +117,7 @@ public final class LeadKeeper: Sendable {
         return try await body(epoch)
     }
 
-    /// Counts a write, and returns its epoch; nil unless a lease is in its first half.
+    /// Registers a write as in flight and returns its epoch; nil unless a lease is in its first half.
     private func begin() -> UInt64? {
         state.withLock { state in
             guard let grant = state.grant, time.elapsedMilliseconds < grant.until else { return nil }
@@ -142,9 +155,9 @@ public final class LeadKeeper: Sendable {
         return HoldfastError(code: .notLeader, message: message, region: state.answer?.lead.region)
     }
 
-    /// Asks for a lease again and again, until the task is cancelled or its service group shuts down.
+    /// Renews the lease until the task is cancelled or its service group shuts down.
     ///
-    /// - Throws: ``HoldfastError`` with `unknownRegion`. After any other error it asks again.
+    /// - Throws: ``HoldfastError`` with `unknownRegion`. A request that fails with any other error is retried.
     public func run() async throws {
         #if ServiceLifecycleSupport
         try await cancelWhenGracefulShutdown { try await self.renewUntilCancelled() }
@@ -159,7 +172,8 @@ public final class LeadKeeper: Sendable {
             let sent = time.elapsedMilliseconds
             let answer = try await renew(LeaseRequest(region: region, process: process, drained: drained), sentAt: sent)
             let confirmed = drained
-            // Only the very next request may confirm: after any other answer, this process can have written again.
+            // A confirmation is valid only for the very next request: any later response may have granted a new lease,
+            // under which this process may have written again.
             drained = nil
             if let answer, answer.asksDrained, state.withLock({ $0.writes == 0 }), (try? await isDrained()) == true {
                 drained = answer.closing
@@ -171,7 +185,7 @@ public final class LeadKeeper: Sendable {
 
     private var againMilliseconds: Int64 { min(state.withLock { $0.answer?.againMilliseconds } ?? 100, 600_000) }
 
-    /// Sends one request, and takes its answer; nil if there is none.
+    /// Sends one request and updates the lease from the response; returns nil if the request fails.
     private func renew(_ request: LeaseRequest, sentAt sent: Int64) async throws -> Lease? {
         defer { answers.wake(region) }
         do {
@@ -205,8 +219,9 @@ public final class LeadKeeper: Sendable {
 
     /// Sends a request, with a timeout that doubles after each expiry, up to 16 seconds.
     ///
-    /// A short timeout gets past a dead connection or replica quickly. But a cancelled request loses its name lookup and
-    /// its handshake, so a region that needs longer for those would never get an answer.
+    /// A short timeout recovers quickly from a dead connection or replica. But a cancelled request must repeat its name
+    /// lookup and its handshake, so with a fixed timeout a region that needs longer for those would never get a
+    /// response. The timeout is at least eight renewal intervals, even if that exceeds 16 seconds.
     private func answer(to request: LeaseRequest) async throws -> Lease {
         let milliseconds = max(1000 << min(4, state.withLock { $0.timeouts }), 8 * againMilliseconds)
         guard let answer = try await time.run(within: milliseconds, { try await self.ask(request) }) else {

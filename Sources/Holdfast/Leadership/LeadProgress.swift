@@ -1,12 +1,12 @@
 public import RegionFailover
 
-/// What a change of the acting primary waits for.
+/// The progress of a failover or switchover: what it is waiting for.
 public struct LeadProgress: Sendable, Hashable, CustomStringConvertible {
-    /// The reason of the wait.
+    /// The condition that a change of primary is waiting for.
     public enum Stage: String, Sendable, Hashable {
-        /// The old primary still writes, and the target is more than a second behind.
+        /// The old primary still accepts writes, and the target's replication lag is a second or more.
         case catchingUp
-        /// The old primary gets no new lease, but it can still have one.
+        /// The old primary gets no new lease, but it may still hold a valid one.
         case leases
         /// The old primary has not confirmed that all its writes are in the queues.
         case oldPrimary
@@ -14,22 +14,22 @@ public struct LeadProgress: Sendable, Hashable, CustomStringConvertible {
         case target
     }
 
-    /// The reason of the wait.
+    /// The condition that the change is waiting for.
     public var stage: Stage
-    /// The region that leads until the change.
+    /// The old primary, which keeps its role until the change completes.
     public var primary: RegionID
-    /// The closing; nil while the target catches up.
+    /// The pending change; nil while the target is catching up.
     public var closing: Closing?
-    /// How long the old primary has been closed, in milliseconds.
+    /// The time since the controller stopped granting leases, in milliseconds.
     public var closedMilliseconds: Int64 = 0
-    /// How long its leases can still be valid, in milliseconds.
+    /// The remaining wait for the old primary's leases to expire, in milliseconds.
     public var leaseMilliseconds: Int64 = 0
-    /// The target of a planned move, and the writes that it lacks.
+    /// The target of a switchover; nil for a failover.
     public var target: RegionID?
-    /// The writes that the target lacks.
+    /// The writes that the target has not received yet.
     public var behind = QueueSummary.empty
 
-    /// One line for a person.
+    /// A human-readable summary on one line.
     public var description: String {
         let lacks = target.map { region in
             "'\(region)' lacks \(behind.entries) \(behind.entries == 1 ? "write" : "writes")"

@@ -1,14 +1,14 @@
 public import RegionFailover
 package import TextFormats
 
-/// The region that leads, and its epoch.
+/// The primary region and its epoch.
 public struct Lead: Sendable, Hashable {
     /// The acting primary.
     public var region: RegionID
-    /// The epoch in which it leads.
+    /// The epoch in which the region is the primary; use it as a fencing token.
     public var epoch: UInt64
 
-    /// Creates a lead.
+    /// Creates a value from a primary and its epoch.
     public init(region: RegionID, epoch: UInt64) { (self.region, self.epoch) = (region, epoch) }
 
     package init(_ machine: FailoverMachine) { self.init(region: machine.actingPrimary, epoch: machine.epoch) }
@@ -20,15 +20,17 @@ public struct Lead: Sendable, Hashable {
     }
 }
 
-/// The request of one process for a lease; ``LeadKeeper`` makes it.
+/// One process's request for a lease, as ``LeadKeeper`` creates it.
 ///
-/// Send it to the controller in any encoding.
+/// Your transport may send it to the controller in any encoding.
 public struct LeaseRequest: Sendable, Hashable {
     /// The region of the process.
     public var region: RegionID
-    /// A number that no other process of the region has.
+    /// An ID of the process, unique within its region.
     public var process: UInt64
-    /// The closing for which the process confirms that it writes no more, and that all its writes are in the queues.
+    /// The number of the pending switchover that the process confirms; nil if it confirms none.
+    ///
+    /// With it, the process asserts that it has stopped writing and that all its writes are in the queues.
     public var drained: UInt64?
 
     /// Creates a request.
@@ -44,34 +46,37 @@ public struct LeaseRequest: Sendable, Hashable {
     }
 }
 
-/// The controller's answer to a ``LeaseRequest``: a lease, or the reason for none.
+/// The controller's response to a ``LeaseRequest``: a grant or a refusal.
+///
+/// ``LeadKeeper`` explains how a lease is timed and what it guarantees.
 public struct Lease: Sendable, Hashable {
-    /// The region that leads; during a closing, still the old one.
+    /// The primary and its epoch; while a change of primary is pending, this is still the old primary.
     public var lead: Lead
-    /// How long the lease is valid, from the moment before the request was sent, in milliseconds; 0 for a refusal.
+    /// The lease duration in milliseconds, counted from just before the request was sent; 0 for a refusal.
     public var validMilliseconds: Int64
-    /// When to ask again, counted from the same moment.
+    /// When to send the next request, in milliseconds from just before this one was sent.
     public var againMilliseconds: Int64
-    /// The number of the closing that is under way.
+    /// The number of the pending change of primary; nil if there is none.
     public var closing: UInt64?
-    /// Whether the process is asked to confirm that closing: see ``LeaseRequest/drained``.
+    /// Whether the controller asks the process to confirm the pending switchover with ``LeaseRequest/drained``.
     public var asksDrained: Bool
     /// The length of the primary's queue while that still has writes from before its promotion; otherwise nil.
     var backlog: UInt64?
 
-    /// Creates an answer from the values that your transport has brought.
+    /// Creates a response from the values that your transport has received.
     public init(lead: Lead, validMilliseconds: Int64, againMilliseconds: Int64, closing: UInt64?, asksDrained: Bool) {
         (self.lead, self.closing, self.asksDrained) = (lead, closing, asksDrained)
         (self.validMilliseconds, self.againMilliseconds) = (validMilliseconds, againMilliseconds)
     }
 
-    /// The answer of `machine` to a request of `region`.
+    /// The response of `machine` to a request from `region`.
     package init(_ machine: FailoverMachine, for region: RegionID) {
         let (length, closing) = (
             machine.configuration.leaseMilliseconds ?? LeaseRecord.offMilliseconds, machine.leases.closing
         )
         (lead, validMilliseconds, self.closing) = (Lead(machine), machine.lease(for: region) ?? 0, closing?.number)
-        // Each request is a heartbeat too. During a closing, writers wait for the next answer.
+        // Requests double as heartbeats, so they must be frequent enough for the failure detector too. While a change
+        // is pending, writers are blocked until a response grants a lease, so poll faster.
         let usual = min(length / 8, machine.configuration.suspectAfterMilliseconds / 4)
         againMilliseconds = max(1, closing == nil ? usual : min(usual / 4, 250))
         asksDrained = closing?.stage == .asking && region == lead.region
@@ -92,7 +97,8 @@ public struct Lease: Sendable, Hashable {
     }
 }
 
-// Both have the names of the control socket and of `holdfast-node`, so that a JSON decoder reads their answers.
+// The coding keys are the JSON field names of the control socket and of `holdfast-node`, so that a JSON decoder can
+// read their responses.
 // swift-format-ignore: AllPublicDeclarationsHaveDocumentation
 extension LeaseRequest: Codable {
     private enum CodingKeys: CodingKey { case region, process, drained }

@@ -3,30 +3,35 @@ package import RegionFailover
 internal import ReplayStore
 internal import Synchronization
 
-/// What one process of the controller has seen of leases and closings; none of it is stored.
+/// One controller process's in-memory view of the lease holders and of the pending change of primary.
+///
+/// Nothing here is persisted. After a restart, the wait for the leases begins again, which delays a promotion but is
+/// always safe.
 package final class LeaseTracker: Sendable {
     private struct State: Sendable {
-        /// The last closing that this process has seen, and when it first did.
+        /// The latest pending change that this process has seen, and when it first saw it.
         var seen: (epoch: UInt64, number: UInt64, at: Int64)?
         /// The last request of each process of the acting primary.
         var holders: [UInt64: (request: LeaseRequest, at: Int64)] = [:]
     }
 
-    /// How long a failover is left to its caller after the wait, in milliseconds.
+    /// How long after the leases expire a failover is left for its initiator to complete, in milliseconds.
     private static let callerMilliseconds: Int64 = 1000
 
     private let time: any TimeSource
     private let state = Lock(State())
-    /// Changes with each promotion of a standalone controller.
+    /// Signalled on each promotion by a standalone controller.
     let promotions = QueueSignal()
-    /// The number of handovers that this process drives; appends look at the machine only while there is one.
+    /// The number of switchovers that this process is driving; appends check for a pending change only if it is not 0.
     let handovers = Atomic(0)
 
     package init(_ time: any TimeSource) { self.time = time }
 
-    /// How long leases can still be valid, by a committed machine; negative once they have ended.
+    /// The remaining wait for the leases to expire, in milliseconds; negative once they have expired.
     ///
-    /// The wait counts from this process's first sight of the closing: it cannot trust the clock of another one.
+    /// `machine` must be committed state. The wait counts from the moment when this process first saw the pending
+    /// change, because it cannot trust another process's clock. That moment is after the commit, and so after the
+    /// request of every lease that was granted. Returns `.max` if no change is pending.
     func waitLeft(_ machine: FailoverMachine) -> Int64 {
         guard let number = machine.leases.closing?.number else { return .max }
         return state.withLock { state in
@@ -34,13 +39,15 @@ package final class LeaseTracker: Sendable {
             if state.seen.map({ ($0.epoch, $0.number) < (machine.epoch, number) }) ?? true {
                 state.seen = (machine.epoch, number, now)
             }
-            // The caller's machine can be older than that of another task.
+            // Another task may already have seen a newer change than the one in the caller's machine.
             guard let seen = state.seen, (seen.epoch, seen.number) == (machine.epoch, number) else { return .max }
             return machine.leases.needsClosing ? machine.leases.waitMilliseconds - (now - seen.at) : -1
         }
     }
 
-    /// The step that ends a closing that nobody drives; nil if there is none yet.
+    /// The command that completes or aborts an overdue change of primary; nil if none is due.
+    ///
+    /// This ends automatic failovers, and changes whose initiator has gone away.
     package func overdueStep(_ machine: FailoverMachine, now: Timestamp) -> FailoverCommand? {
         guard let closing = machine.leases.closing else { return nil }
         switch closing.kind {
@@ -50,9 +57,10 @@ package final class LeaseTracker: Sendable {
         }
     }
 
-    /// Notes a request, and returns the step that confirms a handover once all of the old primary's processes have.
+    /// Records a lease request, and returns the command that confirms a switchover once it is due.
     ///
-    /// A process that has been silent for the whole wait is taken for dead.
+    /// Every known process of the old primary must have reported that it is drained. A process that has sent no request
+    /// for longer than the lease plus its safety margin is presumed dead.
     func confirmation(by request: LeaseRequest, _ machine: FailoverMachine) -> FailoverCommand? {
         guard request.region == machine.actingPrimary, machine.leases.needsClosing else { return nil }
         let (now, wait) = (time.elapsedMilliseconds, machine.leases.waitMilliseconds)
