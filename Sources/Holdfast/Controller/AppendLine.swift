@@ -2,11 +2,11 @@ internal import Platform
 internal import RegionFailover
 internal import ReplayStore
 
-/// Lets appends wait for room, in the order of the calls.
+/// Backpressure for appends: calls that hit a limit wait for space in FIFO order.
 ///
-/// There is a line of waiting calls for each region's queue, and one for the store. Only the first call of a line tries
-/// again, each time that entries have left a queue. If the call then lacks room in the queue of another region, it
-/// moves to the end of that line.
+/// There is one wait list ("line") for each region's queue, and one for the store as a whole. When entries leave a
+/// queue, only the call at the head of a line retries, which avoids a thundering herd and keeps the order. If that call
+/// then finds another region's queue full, it moves to the end of that region's line.
 final class AppendLine: Sendable {
     private struct Place: Sendable {
         var number: UInt64
@@ -24,7 +24,7 @@ final class AppendLine: Sendable {
     private struct Ticket: Sendable {
         var number: UInt64
         var region: RegionID?
-        /// Whether the line was empty before.
+        /// Whether the line was empty when the call joined it.
         var isFirst: Bool
     }
 
@@ -86,12 +86,10 @@ final class AppendLine: Sendable {
         next?.resume()
     }
 
-    /// Repeats `append` each time that there is new room, until it succeeds, fails for another reason, or the time is
-    /// up.
+    /// Retries `append` whenever space is freed, until it succeeds, fails for another reason, or times out.
     ///
-    /// `full`: The error that this call got, or the error of the calls that wait before it. It is thrown when the time
-    /// is up.
-    /// `regions`: The regions of the call.
+    /// `full` is the error that this call got, or that of the calls ahead of it. On a timeout, the latest such error is
+    /// thrown. `regions` are the regions to which the call appends.
     func retry<Value: Sendable>(
         after full: HoldfastError,
         of regions: [RegionID],
@@ -126,7 +124,7 @@ final class AppendLine: Sendable {
                 message: "The task was cancelled while it waited for room. Nothing of the call was queued."
             )
         }
-        // When the time is up, a running attempt is cancelled. Report the lack of room then, not the cancellation.
+        // A timeout cancels the running attempt. Report that as a full queue, not as a cancellation.
         throw error.code == .full ? error : last.withLock { $0 }
     }
 
@@ -162,7 +160,7 @@ final class AppendLine: Sendable {
                     continue
                 }
             }
-            // For a total limit, any queue can make room.
+            // Any queue can free space under a total limit, so wait for a change in any of them.
             if !refusal.isOfTotal, let index = regions.firstIndex(where: { $0 == refusal.region }) {
                 await signal.wait(for: regions[index], after: versions[index])
             } else {
@@ -174,6 +172,6 @@ final class AppendLine: Sendable {
 }
 
 extension HoldfastError {
-    /// Whether the reached limit is that of all queues together.
+    /// Whether the limit that was reached is a total limit, which applies to all queues together.
     fileprivate var isOfTotal: Bool { field?.hasPrefix("total.") == true }
 }

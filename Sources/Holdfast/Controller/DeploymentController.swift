@@ -2,23 +2,24 @@ public import RegionFailover
 public import ReplayFormat
 public import ReplayStore
 
-/// The calls that ``RegionFailoverController`` and the `ReplicatedController` of RaftApply share.
+/// The operations that ``RegionFailoverController`` and RaftApply's `ReplicatedController` have in common.
 ///
-/// A function over `some DeploymentController` works with either, so a service can begin with one store and move to
-/// replicas later. Each call throws ``HoldfastError``. Its codes below are refusals, after which nothing has changed.
-/// Other codes are errors of the store, such as `closed`, `poisoned` and `ioFailed`, or of a replicated log, such as
-/// `outcomeUnknown`.
+/// Code written against `some DeploymentController` works with either, so a service can start with a single store and
+/// move to replicas later. Each call throws ``HoldfastError``. The codes listed for a call mean that it was refused and
+/// has changed nothing. A call can also throw errors of the store, such as `closed`, `poisoned` and `ioFailed`, or of a
+/// replicated log, such as `outcomeUnknown`.
 public protocol DeploymentController: Sendable {
     /// Demotes the acting primary, and promotes the best secondary.
     ///
-    /// ``RegionFailoverController/plan()`` says which region that is, and what it lacks. Outstanding writes and dead
-    /// letters do not prevent a promotion: ``Promotion/pending`` has their number. With leases, the call first waits
-    /// until those of the old primary have ended: `Documentation/Leases.md`.
+    /// ``RegionFailoverController/plan()`` shows which region that is, and which writes it is missing. Outstanding
+    /// writes and dead letters do not prevent a promotion; ``Promotion/pending`` reports their number. With leases, the
+    /// call first waits until the old primary's leases have expired. See `Documentation/Leases.md`.
     ///
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    /// - Returns: Both regions and the new epoch. Pass the epoch to every system that must refuse the old primary.
+    /// - Returns: Both regions and the new epoch. Pass the epoch as a fencing token to every system that must reject
+    ///   the old primary.
     /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition` or
     ///   `noSecondaryAvailable`.
     @discardableResult
@@ -26,14 +27,15 @@ public protocol DeploymentController: Sendable {
 
     /// Demotes the acting primary, and promotes a region that you name.
     ///
-    /// Replicas refuse this call while their upgrade is not complete.
+    /// A replicated controller refuses this call until all replicas have been upgraded to a version that supports it.
     ///
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
     ///   - successor: A secondary.
     ///   - force: Whether the successor may be silent, or in no tier.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    /// - Returns: Both regions and the new epoch. Pass the epoch to every system that must refuse the old primary.
+    /// - Returns: Both regions and the new epoch. Pass the epoch as a fencing token to every system that must reject
+    ///   the old primary.
     /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion` or `illegalTransition`.
     @discardableResult
     func demoteAndPromote(
@@ -43,14 +45,14 @@ public protocol DeploymentController: Sendable {
         ifEpoch: UInt64?
     ) async throws(HoldfastError) -> Promotion
 
-    /// Demotes the acting primary as the other calls do, and says why it waits.
+    /// Demotes the acting primary and promotes a secondary, reporting progress while it waits for leases to expire.
     ///
     /// - Parameters:
     ///   - failed: The acting primary, in any state of health.
     ///   - successor: A secondary; nil for the best one.
     ///   - force: Whether the successor may be silent, or in no tier.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    ///   - progress: Called once a second while the old primary can have a lease.
+    ///   - progress: Called once a second while the old primary may still hold a lease.
     /// - Returns: Both regions and the new epoch.
     /// - Throws: ``HoldfastError``, with `staleEpoch`, `unknownRegion`, `illegalTransition` or `noSecondaryAvailable`.
     @discardableResult
@@ -62,24 +64,28 @@ public protocol DeploymentController: Sendable {
         progress: @escaping (LeadProgress) -> Void
     ) async throws(HoldfastError) -> Promotion
 
-    /// Finishes a failover without waiting for the leases, because the old primary is switched off.
+    /// Completes a pending failover without waiting for the leases, on your assertion that the old primary is off.
+    ///
+    /// If the old primary is in fact running, two regions can write at the same time until its lease expires.
     ///
     /// - Parameters:
     ///   - failed: The acting primary.
-    ///   - closing: The number of the failover's ``Closing``. Make sure that the region is off after you have seen it:
-    ///     before that, the region could come back and get another lease.
+    ///   - closing: The number of the failover's ``Closing``. Verify that the region is off after you have obtained
+    ///     this number. An earlier check is not enough, because the region could have restarted and renewed its lease
+    ///     before the failover began.
     /// - Returns: Both regions and the new epoch.
     /// - Throws: ``HoldfastError``, with `illegalTransition` or `noSecondaryAvailable`.
     @discardableResult
     func demoteAndPromote(_ failed: RegionID, primaryIsOff closing: UInt64) async throws(HoldfastError) -> Promotion
 
-    /// Replaces the live acting primary with a live secondary, once that has received every write.
+    /// Moves the primary role from a live primary to a live secondary, once that secondary has received every write.
     ///
-    /// This works under load, while a replay sends the region's queue: see `Documentation/Leases.md`. Without leases and without such a
-    /// replay, the queue must be empty.
+    /// This works under load, as long as a replay is sending the target's queue; see `Documentation/Leases.md`. Without
+    /// leases and without a running replay, the queue must already be empty.
     ///
-    /// Without leases, dead letters do not prevent this, although the region has not received them: ``Promotion/pending`` has their
-    /// number. Queue them again with ``RegionFailoverController/retryDeadLetters(_:_:)``, or drop them with
+    /// With leases, the target must have no dead letters. Without leases, dead letters do not prevent the switchover,
+    /// although the target has not received them; ``Promotion/pending`` reports their number. Queue them again with
+    /// ``RegionFailoverController/retryDeadLetters(_:_:)``, or drop them with
     /// ``RegionFailoverController/dropDeadLetters(_:_:)``.
     ///
     /// - Parameters:
@@ -91,16 +97,18 @@ public protocol DeploymentController: Sendable {
     @discardableResult
     func switchover(to region: RegionID, ifEpoch: UInt64?) async throws(HoldfastError) -> Promotion
 
-    /// Switches over as the other call does, and says why it waits.
+    /// Performs a switchover with a timeout, reporting progress while it waits.
     ///
     /// - Parameters:
     ///   - region: A live secondary.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    ///   - withinMilliseconds: How long writers may wait after the leases have ended; then the old primary goes on. Before
-    ///     they are stopped, the call gives up if the region has not gained for this time.
-    ///   - progress: Called when the reason of the wait changes, and once a second.
-    /// - Returns: Both regions, the new epoch, and how long the old primary was closed.
-    /// - Throws: ``HoldfastError``, as the other call, or `cancelled`.
+    ///   - withinMilliseconds: The timeout, capped at one hour, which applies twice. While the target is catching up
+    ///     and writes continue, the call fails if the target's backlog does not shrink for this long. After the leases
+    ///     have expired, writers are blocked for at most this long; then the switchover is aborted and the old primary
+    ///     resumes.
+    ///   - progress: Called whenever the stage changes, and once a second.
+    /// - Returns: Both regions, the new epoch, and the time for which no leases were granted.
+    /// - Throws: ``HoldfastError``, with the codes of ``switchover(to:ifEpoch:)``, or with `cancelled`.
     @discardableResult
     func switchover(
         to region: RegionID,
@@ -109,13 +117,16 @@ public protocol DeploymentController: Sendable {
         progress: @escaping (LeadProgress) -> Void
     ) async throws(HoldfastError) -> Promotion
 
-    /// Answers the request of a ``LeadKeeper``, and counts it as a heartbeat of its region.
+    /// Handles a lease request from a ``LeadKeeper``, and counts it as a heartbeat of its region.
     ///
-    /// - Returns: A lease if the region leads, and no change is under way; otherwise the reason.
+    /// - Returns: A grant if the region is the primary and no change of primary is pending; otherwise a refusal that
+    ///   names the primary and any pending change.
     /// - Throws: ``HoldfastError``, with `unknownRegion`.
     func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease
 
-    /// The present lead, and then each later one, until the store is closed; a slow reader gets only the newest.
+    /// A stream of the current primary and each later one, which ends when the store is closed.
+    ///
+    /// A slow consumer skips intermediate values and gets only the newest.
     var leads: AsyncStream<Lead> { get }
 
     /// Readmits a recovering region as a healthy secondary.
@@ -161,7 +172,7 @@ public protocol DeploymentController: Sendable {
 
     /// Pauses the replay to a region, with a reason that survives a restart.
     ///
-    /// Appends continue. ``ReplayService`` finishes the send that is under way, and sends nothing more. The pause does
+    /// Appends continue. ``ReplayService`` finishes the send that is in flight, and sends nothing more. The pause does
     /// not affect ``RegionFailoverController/batches(for:entriesMax:bytesMax:)``.
     ///
     /// - Parameters:
@@ -183,9 +194,10 @@ public protocol DeploymentController: Sendable {
     @discardableResult
     func resume(_ region: RegionID) async throws(HoldfastError) -> [FailoverEvent]
 
-    /// Clears the resync mark of a region, after it was brought up to date by other means.
+    /// Clears the resync flag of a region, after the region has been brought up to date by other means.
     ///
-    /// The mark says that writes for the region are missing. Nothing else clears it.
+    /// The flag means that the region is missing writes that replay cannot deliver. Neither a promotion nor a forced
+    /// readmission clears it.
     ///
     /// - Throws: ``HoldfastError``, with `unknownRegion`.
     @discardableResult

@@ -24,14 +24,14 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         public var isPaused: Bool
         /// The reason of the pause; empty if none was given.
         public var pauseReason: String
-        /// The used part of the limit that is closest to being reached: 1 is full; nil without limits.
+        /// The utilisation of the queue's most heavily used limit, where 1 is full; nil without limits.
         public var limitUse: Double?
         /// Whether the last send has failed.
         package var isFailing = false
         /// Whether the process that sends the queues has no URL for the region.
         package var lacksAddress = false
 
-        /// The problems, in a few words each.
+        /// A short description of each of the region's problems.
         public var concerns: [String] {
             problems.map { problem in
                 switch problem {
@@ -54,9 +54,9 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
     ///
     /// While ticks fail, no region becomes suspect, and none is promoted.
     public var tickFailure: HoldfastError?
-    /// The error of the last append if the disk or the address space had no room for it; nil otherwise.
+    /// The error of the last append if it ran out of disk space or address space; nil otherwise.
     public var spaceRefusal: HoldfastError?
-    /// The used part of the total limit that is closest to being reached: 1 is full; nil without limits.
+    /// The utilisation of the most heavily used total limit, where 1 is full; nil without total limits.
     public var totalUse: Double?
     /// The fencing epoch.
     public var epoch: UInt64
@@ -64,10 +64,10 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
     public var actingPrimary: RegionID
     /// Every region, in byte order of the names; empty if the store cannot be read.
     public var regions: [Region]
-    /// The regions whose databases a reset of the write-ahead log waits for; nobody can write until this is empty.
+    /// The regions whose databases a reset of the write-ahead log is waiting for; writes are refused until it is empty.
     public var awaitedRegions: [RegionID] = []
 
-    /// The problems that do not belong to a single region, in a few words each.
+    /// A short description of each problem that does not belong to a single region.
     public var concerns: [String] {
         var concerns: [String] = []
         if let failure { concerns.append("store: \(failure.code)") }
@@ -82,12 +82,12 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         return concerns
     }
 
-    /// Whether this store can take writes: it works, and its disk has room.
+    /// Whether this store can accept writes: it has not failed, and it has not run out of space.
     ///
     /// Use this for health checks of a load balancer. It does not depend on other regions, on pauses, or on limits.
     public var canServe: Bool { failure == nil && spaceRefusal == nil }
 
-    /// Whether there are no problems, also none of other regions.
+    /// Whether neither the store nor any region has a problem.
     public var isGood: Bool { concerns.isEmpty && regions.allSatisfy(\.concerns.isEmpty) }
 
     /// The complete report on one line, for a log.

@@ -6,17 +6,19 @@ internal import Synchronization
 
 // The calls that queue writes for regions that have not received them.
 
-// MARK: - Writes that the store numbers
+// MARK: - Writes whose identity the store assigns
 
 extension RegionFailoverController {
     /// Queues a write for a region: sets `key` to `value`.
     ///
     /// On return, the write survives a crash of the process, a crash of the system and a power loss.
     ///
-    /// The store gives the write its identity. So each call queues a new write, also a call that is repeated because
-    /// its outcome is unknown. To repeat calls safely, number the writes yourself: ``append(_:to:ifEpoch:waitMilliseconds:)-([OutstandingWrite],RegionID,_,_)``.
+    /// The store assigns the write's identity, so this call is not idempotent: repeating it after an unknown outcome
+    /// can queue the write twice. To retry safely, assign identities yourself and use
+    /// ``append(_:to:ifEpoch:waitMilliseconds:)-([OutstandingWrite],RegionID,_,_)``.
     ///
-    /// For bytes, deletions and several writes, use ``append(new:to:ifEpoch:waitMilliseconds:)-([NewWrite],RegionID,_,_)``.
+    /// For bytes, deletions and several writes, use
+    /// ``append(new:to:ifEpoch:waitMilliseconds:)-([NewWrite],RegionID,_,_)``.
     ///
     /// - Returns: The position of the write.
     /// - Throws: ``HoldfastError``, as for a write with an identity.
@@ -31,7 +33,7 @@ extension RegionFailoverController {
         try await append(new: [.put(key, value)], to: region, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
     }
 
-    /// Queues a write for several regions: for all of them, or for none.
+    /// Queues a write for several regions atomically: for all of them, or for none.
     ///
     /// - Returns: A receipt for each region, in the order given.
     /// - Throws: ``HoldfastError``, as for one region.
@@ -46,16 +48,16 @@ extension RegionFailoverController {
         try await append(new: [.put(key, value)], to: regions, ifEpoch: ifEpoch, waitMilliseconds: waitMilliseconds)
     }
 
-    /// Queues writes for a region, and gives each an identity.
+    /// Queues writes for a region, and assigns each an identity.
     ///
-    /// A repeated call queues the writes again, as for a single write.
+    /// This call is not idempotent: repeating it queues the writes again.
     ///
     /// - Parameters:
     ///   - writes: The writes, such as `[.put("user:7", "blue"), .delete("user:8")]`; the limits are those of writes
     ///     with an identity.
     ///   - region: The region that has not received them.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    ///   - waitMilliseconds: How long to wait if the queue has no room; with 0, the call fails at once.
+    ///   - waitMilliseconds: How long to wait for space if the queue is full; with 0, the call fails at once.
     /// - Returns: The positions of the writes.
     /// - Throws: ``HoldfastError``, as for writes with an identity.
     @discardableResult
@@ -66,11 +68,11 @@ extension RegionFailoverController {
         waitMilliseconds: Int64 = 0
     ) async throws(HoldfastError) -> AppendReceipt {
         var receipts = try await append([], new: writes, to: [region], ifEpoch, waitMilliseconds)
-        // This moves the receipt, and a subscript would copy it.
+        // `removeLast()` moves the receipt out of the array, whereas a subscript would copy it.
         return receipts.removeLast()
     }
 
-    /// Queues writes for several regions, for all of them or for none, and gives each write one identity.
+    /// Queues writes for several regions atomically; each write gets the same identity in every queue.
     ///
     /// - Returns: A receipt for each region, in the order given.
     /// - Throws: ``HoldfastError``, as for one region.
@@ -90,22 +92,22 @@ extension RegionFailoverController {
 extension RegionFailoverController {
     /// Appends writes to the queue of a region.
     ///
-    /// On return, the writes survive a crash of the process, a crash of the system and a power loss. A write is not
-    /// queued again if the queue has had its identity before, even if the write was acknowledged since. So a caller
-    /// that does not know the outcome of a call can repeat the call.
+    /// On return, the writes survive a crash of the process, a crash of the system and a power loss. The call is
+    /// idempotent: the queue deduplicates writes by their identity, even after they have been acknowledged. A caller
+    /// that does not know the outcome of a call can therefore repeat it.
     ///
-    /// When this throws, none of the writes is queued. Only after `poisoned` and `ioFailed`, the outcome is unknown
-    /// until the store has been opened again.
+    /// If this throws, none of the writes is queued. The exceptions are `poisoned` and `ioFailed`, after which the
+    /// outcome is unknown until the store has been reopened.
     ///
     /// - Parameters:
     ///   - writes: At most ``StoreLimits/callEntriesMax`` writes with at most ``StoreLimits/callBytesMax`` bytes in
     ///     total.
     ///   - region: The region that has not received them.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    ///   - waitMilliseconds: How long to wait if the queue has no room; with 0, the call fails at once. Calls that wait
-    ///     for the same queue are served in order, but calls that do not wait can overtake them. A call that needs no
-    ///     room, because all its writes are duplicates, returns at once. A call that is larger than the limit itself
-    ///     fails at once: ``HoldfastError/neverFits``.
+    ///   - waitMilliseconds: How long to wait for space if the queue is full; with 0, the call fails at once. Calls
+    ///     that wait for the same queue are served in order, but calls that do not wait can overtake them. A call that
+    ///     needs no space, because all its writes are duplicates, returns at once. A call that is larger than the limit
+    ///     itself fails at once; see ``HoldfastError/neverFits``.
     /// - Returns: The positions of the queued writes, and which writes were duplicates.
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `staleEpoch`, `full`, `tooLarge`, `identityConflict`,
     ///   `identityBelowFloor`, `cancelled`, `closed`, `poisoned`, `forkedChild` or `ioFailed`.
@@ -121,7 +123,7 @@ extension RegionFailoverController {
         return receipts.removeLast()
     }
 
-    /// Appends writes to the queues of several regions, to all of them or to none.
+    /// Appends writes to the queues of several regions atomically: to all of them, or to none.
     ///
     /// This takes one transaction, and the entries are compressed only once.
     ///
@@ -129,7 +131,7 @@ extension RegionFailoverController {
     ///   - writes: The writes, as for one region; their bytes count once for each region.
     ///   - regions: The regions that have not received the writes, each listed once.
     ///   - ifEpoch: The epoch that the caller expects; nil skips the check.
-    ///   - waitMilliseconds: How long to wait for room, as for one region.
+    ///   - waitMilliseconds: How long to wait for space, as for one region.
     /// - Returns: A receipt for each region, in the order given.
     /// - Throws: ``HoldfastError``, as for one region.
     @discardableResult
@@ -169,7 +171,7 @@ extension RegionFailoverController {
         }
         let refusal: HoldfastError
         do throws(HoldfastError) {
-            // While other calls wait, this call can only succeed here if it needs no room.
+            // To keep the FIFO order, this attempt succeeds ahead of waiting calls only if it needs no space.
             return try await append(line.refusal(of: regions))
         } catch {
             guard error.isWantOfRoom else { throw error }

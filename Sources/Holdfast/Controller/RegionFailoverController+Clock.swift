@@ -37,7 +37,7 @@ extension RegionFailoverController {
         }
     }
 
-    /// Estimates what the next append to each region drops after ``acceptClock()``; changes nothing.
+    /// Estimates what the next append to each region would drop after ``acceptClock()``, without changing anything.
     ///
     /// - Returns: The number of entries and their positions, for each region whose next append would drop entries.
     /// - Throws: ``HoldfastError``, with `closed`, `damaged` or `ioFailed`.

@@ -10,8 +10,8 @@ extension RegionFailoverController {
     /// primary stays recovering until it is readmitted. A transaction is needed only if the state changes. Any other
     /// heartbeat is kept in memory, and stored with the next commit.
     ///
-    /// A ``ReplayService`` that waits after a failed send to the region sends again at once, unless the region has
-    /// asked for the wait. Each batch that a service delivers counts as a heartbeat too.
+    /// A ``ReplayService`` that is backing off after a failed send to the region retries at once, unless the region
+    /// itself requested the delay. Each batch that a service delivers counts as a heartbeat too.
     ///
     /// - Returns: The event of the change; none if the state is the same.
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `poisoned` or `ioFailed`.
@@ -38,7 +38,8 @@ extension RegionFailoverController {
         guard let seen = try? machine.status(of: region).lastSeen,
             let events = try? machine.heartbeat(region, now: now)
         else { return }
-        // A region can get thousands of batches a second. Each new time would make the next commit write another page.
+        // Throttle the updates: a region can receive thousands of batches a second, and each new last-seen time would
+        // make the next commit write an extra page.
         guard !events.isEmpty || now.milliseconds(since: seen) >= FailoverState.behindMilliseconds else { return }
         // Ignore an error: the entries have arrived, and the next delivery tries again.
         _ = try? await heartbeat(region)
@@ -49,9 +50,9 @@ extension RegionFailoverController {
     /// It also drops the entries that are older than their queue's age limit, if the policy is to drop, and updates the
     /// gauges. If it fails, ``health()`` has the error.
     ///
-    /// Call it a few times within `suspectAfterMilliseconds`, or use ``run()``. With `automaticFailover`, a suspect
-    /// acting primary is demoted in the same transaction, if another region can take over. With leases it is
-    /// closed instead, and the first tick or lease request after the wait promotes.
+    /// Call it a few times per `suspectAfterMilliseconds`, or use ``run()``. With `automaticFailover`, a suspect acting
+    /// primary is demoted in the same transaction, if another region can take over. With leases, the tick only begins
+    /// the failover, and the first tick or lease request after the leases have expired completes it.
     ///
     /// - Returns: The events of the regions that became suspect or failed or lost entries, and of a promotion.
     /// - Throws: ``HoldfastError``, with `closed`, `poisoned` or `ioFailed`.
@@ -86,18 +87,18 @@ extension RegionFailoverController {
             transaction.attribute(outcome.events, to: .detector)
             return outcome
         }
-        // The wait of a new closing begins now.
+        // If this tick has begun a failover, `endOverdueClosing` sees it now, which starts the wait for the leases.
         return expired + tell(outcome, by: LeadCause.detector.caller).events + (try await endOverdueClosing())
     }
 
-    /// Ends a closing that nobody drives, and returns the events of its promotion.
+    /// Completes or aborts an overdue change of primary, and returns the events of the promotion, if any.
     func endOverdueClosing() async throws(HoldfastError) -> [FailoverEvent] {
         guard let step = leases.overdueStep(failover.committed, now: now) else { return [] }
         do throws(HoldfastError) {
             let command = step.caused(by: .detector, version: FailoverCommand.versionMax)
             return try await execute(command, by: LeadCause.detector.caller).events
         } catch {
-            // Another task has ended it.
+            // Another task has already completed or aborted the change.
             guard error.code == .illegalTransition else { throw error }
             return []
         }
@@ -120,7 +121,7 @@ extension RegionFailoverController {
         }
     }
 
-    /// Which region would lead after a failover now, and what each region lacks; changes nothing.
+    /// Previews a failover: which region would be promoted now, and which writes each region is missing.
     ///
     /// - Throws: ``HoldfastError``, with `closed`, `damaged` or `ioFailed`.
     public func plan() async throws(HoldfastError) -> FailoverPlan {
@@ -129,10 +130,10 @@ extension RegionFailoverController {
         return failover.committed.plan(queues, hasWAL: hasWAL, now: now)
     }
 
-    /// Sets `detectorPauseAfterMilliseconds` to `suspectAfterMilliseconds`, if the configuration has no useful value.
+    /// Sets `detectorPauseAfterMilliseconds` to `suspectAfterMilliseconds` if it is unset or too small.
     func pauseDetectorByDefault() async throws(HoldfastError) {
-        // The value must exceed the time between two ticks. Otherwise each tick counts as a pause, and no region is ever
-        // suspected. A change of `suspectAfterMilliseconds` can cause that.
+        // The value must exceed the time between two ticks. Otherwise each tick counts as a pause, and no region is
+        // ever suspected. A change of `suspectAfterMilliseconds` can cause that.
         let interval = configuration.suspectAfterMilliseconds / 4
         guard configuration.detectorPauseAfterMilliseconds.map({ $0 <= interval }) ?? true else { return }
         let clock = clock
@@ -147,7 +148,7 @@ extension RegionFailoverController {
     }
 }
 
-// A replicated controller has these calls as well, so the protocol describes them.
+// These calls are documented on the protocol, which the replicated controller implements as well.
 // swift-format-ignore: AllPublicDeclarationsHaveDocumentation
 extension RegionFailoverController: DeploymentController {
     @discardableResult
@@ -264,8 +265,8 @@ extension RegionFailoverController: DeploymentController {
 extension RegionFailoverController {
     /// Executes a command in a transaction of its own.
     ///
-    /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
-    /// `caller`: The source of the command, for the log.
+    /// `puts` lists the maximum sizes of the large values that the command writes, in bytes. `caller` is the origin of
+    /// the command, for the log.
     func execute(_ command: FailoverCommand, adding puts: [Int] = [], by caller: String = "a call")
         async throws(HoldfastError) -> FailoverOutcome
     {
@@ -312,9 +313,9 @@ extension FailoverMachine {
         }
     }
 
-    /// What a failover would do now, for the queues of the same store.
+    /// Previews a failover, given the statistics of the queues in the same store.
     ///
-    /// `version`: The version of the commands that a replicated log uses.
+    /// `version` is the command version that a replicated log uses.
     package func plan(
         _ queues: [QueueStatistics],
         hasWAL: Bool,

@@ -6,11 +6,11 @@ extension RegionFailoverController {
     /// Sets the limits of one region's queue.
     ///
     /// A queue that is over a new limit keeps its entries until the next append or, for the age limit, until the next
-    /// tick. The result says which entries are dropped then. While the disk has no room for appends, they are dropped at
-    /// once, which makes room.
+    /// tick. The result says which entries are dropped then. If the disk is too full for appends, they are dropped at
+    /// once to free space.
     ///
     /// - Parameters:
-    ///   - limits: The limits; they replace the present ones.
+    ///   - limits: The limits, which replace the current ones.
     ///   - region: The region.
     /// - Returns: What the next append to this region drops. A new share can also make appends to other regions drop
     ///   entries: see ``dropEstimates(of:total:)``.
@@ -30,10 +30,10 @@ extension RegionFailoverController {
         if store.spaceRefusal != nil { try await dropExcess(for: region) }
     }
 
-    /// Drops at once what the next append to a region would drop: entries over a limit whose policy is `dropOldest`.
+    /// Immediately drops the entries that exceed a limit of a queue whose policy is `dropOldest`.
     ///
-    /// This also works on a full disk, and makes room for other writes. The entries are listed as lost, and the region
-    /// is marked with `needsResync`.
+    /// These are the entries that the next append would drop. The call also works on a full disk, and frees space for
+    /// other writes. The entries are recorded as lost, and the region is flagged with `needsResync`.
     ///
     /// - Returns: The number of dropped entries.
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `poisoned` or `ioFailed`.
@@ -65,7 +65,7 @@ extension RegionFailoverController {
     ///
     /// - Parameters:
     ///   - limits: The limits to try; regions that are not listed keep theirs.
-    ///   - total: The total limits of all queues to try; nil for the present ones.
+    ///   - total: The total limits of all queues to try; nil for the current ones.
     /// - Returns: The number of entries and their positions, for each region whose next append would drop entries.
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `damaged` or `ioFailed`.
     /// - Complexity: It reads the blocks that would be dropped.
@@ -83,8 +83,8 @@ extension RegionFailoverController {
 
     /// Sets the total limits of all queues.
     ///
-    /// Each region has a share that the others cannot use: ``QueueLimits/sharePercent``. Entries over a new limit stay
-    /// until the next append, or are dropped at once while the disk has no room for appends.
+    /// Each region can have a reserved share that the others cannot use; see ``QueueLimits/sharePercent``. Entries over
+    /// a new limit stay until the next append, or are dropped at once if the disk is too full for appends.
     ///
     /// - Throws: ``HoldfastError``, with `closed`, `poisoned` or `ioFailed`.
     public func setTotalLimits(_ limits: TotalLimits) async throws(HoldfastError) {
@@ -94,7 +94,7 @@ extension RegionFailoverController {
     func setTotalLimits(_ limits: TotalLimits, _ context: FailoverCommand.Context) async throws(HoldfastError) {
         _ = try await execute(FailoverCommand.setTotalLimits(limits).with(context))
         guard store.spaceRefusal != nil else { return }
-        // The longest queue gives way first, and the others only if that is not enough.
+        // Trim the largest queue first, so that the others lose entries only if that is not enough.
         for queue in try await statistics().sorted(by: { $0.storedBytes > $1.storedBytes }) {
             try await dropExcess(for: queue.region)
         }

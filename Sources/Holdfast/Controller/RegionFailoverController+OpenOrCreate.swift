@@ -6,12 +6,14 @@ public import ReplayStore
 extension RegionFailoverController {
     /// Opens the store at `path`, or creates one if there is none.
     ///
-    /// A service can call this at each start. If the first start was killed while it created the store, the next one
-    /// creates it again. A store that exists keeps its own configuration and limits. If they differ from the given
-    /// ones, the log says so. ``openOrCreate(at:applying:limits:options:time:)`` applies them.
+    /// A service can call this at each start. If the first start was killed while it was creating the store, the next
+    /// one creates it again. An existing store keeps its own configuration and limits, and a warning is logged if they
+    /// differ from the given ones. Use ``openOrCreate(at:applying:limits:options:time:)`` to apply the given
+    /// configuration instead.
     ///
-    /// - Important: Keep the store two levels below a mount point, such as `/data/holdfast/store` for a volume at `/data`.
-    ///   If the volume is not mounted, the parent is missing, and this throws `notFound` instead of creating a store.
+    /// - Important: Keep the store two levels below a mount point, such as `/data/holdfast/store` for a volume at
+    ///   `/data`. If the volume is not mounted, the parent is missing, and this throws `notFound` instead of creating a
+    ///   store.
     /// - Parameters:
     ///   - path: The store's directory; its parent must exist.
     ///   - configuration: The regions of a new store, and how failover treats them.
@@ -35,15 +37,15 @@ extension RegionFailoverController {
 
     /// Opens the store at `path`, and changes its configuration to the given one; creates a store if there is none.
     ///
-    /// Use it if the configuration is in your code: a region that you add there gets a queue at the next start. A region
-    /// that you remove must have received everything; otherwise this throws, and the store keeps its configuration. To
-    /// remove it in spite of that, call ``configure(_:limits:force:ifEpoch:)`` with `force`.
+    /// Use this if your code owns the configuration: a region that you add there gets a queue at the next start. A
+    /// region that you remove must have received every write; otherwise this throws, and the store keeps its
+    /// configuration. To remove it anyway, call ``configure(_:limits:force:ifEpoch:)`` with `force`.
     ///
     /// - Parameters:
     ///   - path: The store's directory; its parent must exist, as for
     ///     ``openOrCreate(at:configuration:limits:options:time:)``.
-    ///   - configuration: The complete configuration. Without `detectorPauseAfterMilliseconds`, the default of ``run()``
-    ///     stays.
+    ///   - configuration: The complete configuration. If it has no `detectorPauseAfterMilliseconds`, the default that
+    ///     ``run()`` sets is kept.
     ///   - limits: The limits of each new queue; existing queues keep theirs.
     ///   - options: How the store is opened.
     ///   - time: The source of the controller's time.
@@ -98,7 +100,7 @@ extension RegionFailoverController {
     private func apply(_ wanted: FailoverConfiguration, _ limits: QueueLimits) async throws(HoldfastError) {
         var wanted = wanted
         if configuration.detectorPauseAfterMilliseconds != nil, wanted.detectorPauseAfterMilliseconds == nil {
-            // `run()` would set it again, and each start would be two changes of the configuration.
+            // Keep the default. Otherwise each start would change the configuration twice: here, and in `run()`.
             wanted.detectorPauseAfterMilliseconds = wanted.suspectAfterMilliseconds
         }
         let (clock, new) = (clock, wanted)

@@ -41,11 +41,12 @@ extension RegionFailoverController {
 
     /// Queues dead letters again, at the end of the region's queue.
     ///
-    /// Each letter gets a new position. This is durable on return. A transaction moves up to 16,384 letters or 64 MiB.
-    /// After an error, ``HoldfastError/count`` letters are queued, and the others are still dead letters.
+    /// Each dead letter gets a new position, and the move is durable on return. One transaction moves up to 16,384 dead
+    /// letters or 64 MiB, so a larger call is not atomic: after an error, ``HoldfastError/count`` of them are queued,
+    /// and the others are still dead letters.
     ///
-    /// With the policy `parkKey`, a running replay parks the letters of a key again until all dead letters of that key
-    /// are back in the queue. So pause the replay first if a key has more letters than one transaction moves.
+    /// With the policy `parkKey`, a running replay parks a key's writes again as long as that key has any dead letter
+    /// left. Pause the replay first if a key has more dead letters than one transaction moves.
     ///
     /// - Parameters:
     ///   - region: The region.
@@ -75,7 +76,7 @@ extension RegionFailoverController {
     /// Drops dead letters: they count as dropped entries, and the store keeps only their positions.
     ///
     /// - Parameters:
-    ///   - region: The region, which never receives these writes by replay then.
+    ///   - region: The region, to which replay will then never deliver these writes.
     ///   - selection: The dead letters to drop.
     /// - Returns: The number of letters that were dropped.
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `damaged`, `poisoned` or `ioFailed`.
@@ -97,15 +98,15 @@ extension RegionFailoverController {
 
     /// The positions of the selected dead letters whose key has a newer write in the queue.
     ///
-    /// ``retryDeadLetters(_:_:)`` would bring their old values to the region after the newer ones. If each write
-    /// replaces the value of its key, drop these letters first with ``dropDeadLetters(_:_:)``.
+    /// ``retryDeadLetters(_:_:)`` would deliver their old values after the newer ones. If each write replaces the value
+    /// of its key, drop these dead letters first with ``dropDeadLetters(_:_:)``.
     ///
     /// Newer writes that have left the queue are not found, since the store does not keep their keys.
     ///
     /// - Parameters:
     ///   - region: The region that has not received them.
     ///   - selection: The dead letters to compare.
-    /// - Returns: Their positions; empty if no dead letter would bring an old value back.
+    /// - Returns: Their positions; empty if no queued write supersedes a selected dead letter.
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `damaged` or `ioFailed`.
     /// - Complexity: It reads the whole queue, unless there are no such dead letters.
     public func replacedDeadLetters(
@@ -115,10 +116,10 @@ extension RegionFailoverController {
         try await store.replacedLetters(of: region, selection)
     }
 
-    /// Runs transactions until all selected dead letters are settled.
+    /// Runs transactions until all selected dead letters have been retried or dropped.
     ///
-    /// `body` gets the end of the queue as it was at the start, so that letters that are parked meanwhile are not
-    /// included.
+    /// `body` receives the end of the queue as it was at the start, which excludes writes that are queued and parked
+    /// again during the call.
     private func settle(
         _ region: RegionID,
         _ body: (_ end: UInt64) async throws(HoldfastError) -> StoreTransaction.Settled
@@ -147,7 +148,7 @@ extension RegionFailoverController {
     ///
     /// - Parameters:
     ///   - point: The token.
-    ///   - milliseconds: The longest wait; nil for no limit.
+    ///   - milliseconds: The timeout; nil for no limit.
     /// - Returns: How many entries were parked or lost during the wait.
     /// - Throws: ``HoldfastError``, with `staleToken` when the queue was removed or the token is from another store,
     ///   `replayPending` with the number of remaining entries when the time is up, `cancelled`, `closed`, `poisoned`,
@@ -216,7 +217,8 @@ extension RegionFailoverController {
 
 /// A token for all entries that were queued for a region at one moment.
 ///
-/// Its text can be stored and sent. Any process that has the store open can wait for it, also after a restart.
+/// Its text form can be stored or sent to another process. Any process that has the store open can wait for it, even
+/// after a restart.
 public struct SyncPoint: Sendable, Hashable, CustomStringConvertible {
     /// The region.
     public let region: RegionID

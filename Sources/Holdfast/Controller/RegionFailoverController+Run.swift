@@ -7,10 +7,10 @@ public import ServiceLifecycle
 extension RegionFailoverController {
     /// Runs the failure detector until the task is cancelled, then closes the controller.
     ///
-    /// It calls ``tick()`` four times within `suspectAfterMilliseconds`, and when the acting primary's silence reaches
-    /// that time. Before each tick it records a heartbeat of the local region, because this process runs there. If the
-    /// configuration has no `detectorPauseAfterMilliseconds`, it is set to `suspectAfterMilliseconds`. So after the
-    /// machine was suspended, the silence of every region counts from zero again.
+    /// It calls ``tick()`` four times per `suspectAfterMilliseconds`, and also at the moment when the acting primary's
+    /// silence reaches that time. Before each tick it records a heartbeat of the local region, because this process
+    /// runs there. If the configuration has no `detectorPauseAfterMilliseconds`, it is set to
+    /// `suspectAfterMilliseconds`, so that a suspension of this machine does not make the other regions suspect.
     ///
     /// A failed tick, for example on a full disk, does not end this method. The error is logged, ``health()`` reports
     /// it, and the next tick tries again.
@@ -31,9 +31,9 @@ extension RegionFailoverController {
         if let failure { throw failure }
     }
 
-    /// Runs the failure detector; returns the error that has ended the store, or nil after a cancellation.
+    /// Runs the failure detector; returns the error that made the store unusable, or nil after a cancellation.
     ///
-    /// `isLocalAlive`: Whether this process serves the local region, so that its own ticks count as heartbeats.
+    /// `isLocalAlive` says whether this process serves the local region, so that its own ticks count as heartbeats.
     package func tickUntilCancelled(isLocalAlive: Bool = true) async -> HoldfastError? {
         var concerns: [[String]] = []
         var failed: HoldfastError?

@@ -10,10 +10,11 @@ public import ReplayStore
 /// change survives a crash of the process, a crash of the system and a power loss. When it throws, nothing has changed,
 /// unless the error says that the outcome is unknown. Concurrent calls share a transaction.
 ///
-/// While it is open, the controller takes commands from the tool and from other programs: see `Documentation/ControlSocket.md`.
+/// While it is open, the controller accepts commands from the `holdfast` tool and from other programs on its control
+/// socket. See `Documentation/ControlSocket.md`.
 ///
 /// Use one controller for each deployment. Two controllers without a common replicated log are two deployments, each
-/// with its own primary: see the article "Failover".
+/// with its own primary. See `Documentation/Failover.md`.
 public final class RegionFailoverController: Sendable {
     let store: ReplayStore
     let failover: FailoverState
@@ -39,7 +40,7 @@ public final class RegionFailoverController: Sendable {
         server.withLock { $0 = started }
     }
 
-    // The socket must go before the store's lock: the next holder of the lock creates its own.
+    // Remove the socket before the store's lock is released, because the next holder of the lock creates its own.
     deinit { server.withLock { $0 }?.stop() }
 
     /// The error of the last tick; nil if it succeeded.
@@ -52,13 +53,13 @@ public final class RegionFailoverController: Sendable {
 
     /// Creates a store at `path` for a new deployment, and opens it.
     ///
-    /// The first primary leads, the others are secondary, all are healthy, and the epoch is 1. All this is durable on
-    /// return. When this throws, there is no store at `path`. The next attempt reuses the files that a failed one
-    /// has left.
+    /// The initial primary is `firstPrimary`, or else the local region. The other regions are secondaries, all are
+    /// healthy, and the epoch is 1. This state is durable on return. If this throws, there is no store at `path`, and
+    /// the next attempt reuses any files that were left behind.
     ///
     /// - Parameters:
     ///   - path: An empty directory, or a new one in an existing parent directory. A new one gets the mode 0700.
-    ///   - configuration: The regions, and the settings of their failover.
+    ///   - configuration: The regions and the failover settings.
     ///   - limits: The limits of each region's queue.
     ///   - options: The options of the store.
     ///   - time: The source of the controller's time.
@@ -96,8 +97,8 @@ public final class RegionFailoverController: Sendable {
     /// The store is in the state of the last durable change. The time while it was closed does not count as silence of
     /// the regions, but their silence before that does.
     ///
-    /// After a restart of the machine, the wall clock may be wrong. So the time that it has skipped makes no entry too
-    /// old and ends no pause. ``acceptClock()`` confirms the wall clock.
+    /// After a restart of the machine, the wall clock may be wrong. The time that it has skipped therefore neither
+    /// expires entries nor ends pauses until ``acceptClock()`` confirms the wall clock.
     ///
     /// - Parameters:
     ///   - path: The store's directory.
@@ -117,7 +118,7 @@ public final class RegionFailoverController: Sendable {
         let (store, (state, clock)) = try await ReplayStore.open(path, .existing, options: options) {
             (transaction) throws(HoldfastError) in
             let stored = try MachineRows.load(transaction.regions, rows: try transaction.machineRows())
-            // After a crash, the stored time can be older than a time that a call has returned, by this much at most.
+            // After a crash, the stored time can be up to `slack` behind a time that a call has already returned.
             let slack = transaction.wasClosed ? 0 : FailoverState.behindMilliseconds
             let clock = ControllerClock(
                 time,
@@ -132,7 +133,8 @@ public final class RegionFailoverController: Sendable {
                 throw damaged
             }
             machine.resume(now: clock.now)
-            // The process that drove a handover has ended. A failover is finished after another full wait.
+            // Abort a pending switchover, because the process that drove it has ended. A pending failover stays, and
+            // completes after another full wait for the leases.
             if let closing = machine.leases.closing, closing.isHandover {
                 try? machine.withdrawClosing(closing.number)
                 transaction.touch()
@@ -150,7 +152,7 @@ public final class RegionFailoverController: Sendable {
     /// stored. Closing a closed controller does nothing.
     public func close() async {
         await server.withLock { $0 }?.close()
-        // Ignore an error: only the silence since the last commit is lost then.
+        // Ignore an error: it loses only the regions' silence since the last commit.
         try? await store.transact { (transaction) throws(HoldfastError) in transaction.touch() }
         await store.close()
     }
@@ -169,7 +171,7 @@ public final class RegionFailoverController: Sendable {
     /// The region that accepts writes.
     public var actingPrimary: RegionID { failover.committed.actingPrimary }
 
-    /// The change of the acting primary that is under way; nil if there is none.
+    /// The pending failover or switchover; nil if there is none.
     public var closing: Closing? { failover.committed.leases.closing }
 
     /// Every region's role, state and last-seen time, in byte order of the names.
@@ -216,9 +218,9 @@ public final class RegionFailoverController: Sendable {
 
     /// The last changes of the acting primary, of regions' states and of the configuration, oldest first.
     ///
-    /// The store keeps 256 changes of each of these kinds, apart from the ``history()``. The history also gets an event
-    /// each time that a queue is emptied, so it can be full of those, while the changes reach back for months. There
-    /// are none if the configuration keeps no history.
+    /// The store keeps 256 changes of each of these kinds, separately from the ``history()``. The history also records
+    /// an event each time a queue becomes empty, and those events can displace all others, whereas this list can reach
+    /// back for months. It is empty if the configuration keeps no history.
     public func changes() async throws(HoldfastError) -> [FailoverEvent] {
         try await store.read { (view) throws(HoldfastError) in view.retainedChanges().changes.map(\.event) }
     }
@@ -229,15 +231,16 @@ public final class RegionFailoverController: Sendable {
     ///
     /// - Parameters:
     ///   - region: The region that receives them.
-    ///   - entriesMax: The most entries in a batch, at least 1.
-    ///   - bytesMax: The most bytes of keys, values and clocks in a batch; a larger entry is a batch of its own.
+    ///   - entriesMax: The maximum number of entries in a batch, at least 1.
+    ///   - bytesMax: The maximum size of the keys, values and clocks in a batch; a larger entry gets a batch of its
+    ///     own.
     /// - Returns: The batches; iterate over them only once.
     public func batches(for region: RegionID, entriesMax: Int = 256, bytesMax: Int = 1 << 20) -> ReplayBatches {
         let clock = clock
         return store.batches(for: region, entriesMax: entriesMax, bytesMax: bytesMax) { clock.now }
     }
 
-    /// Removes entries from a queue and returns them, for delivery at most once.
+    /// Removes entries from a queue and returns them, for at-most-once delivery.
     ///
     /// The removal is durable on return. If the caller crashes before it has delivered the entries, they are lost. Use
     /// ``batches(for:entriesMax:bytesMax:)`` to avoid that.
@@ -250,7 +253,7 @@ public final class RegionFailoverController: Sendable {
     ///   `ioFailed`.
     public func drain(_ region: RegionID, max: Int = .max) async throws(HoldfastError) -> DrainReceipt {
         let clock = clock
-        // Reserve the region meanwhile, so that no batch contains entries that this call removes.
+        // Claim the queue for this call, so that no batch contains entries that the call removes.
         return try await store.holding(region) { (transaction) throws(HoldfastError) in
             try transaction.drain(region, max: max, now: clock.now)
         }

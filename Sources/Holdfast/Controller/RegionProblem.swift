@@ -1,9 +1,9 @@
 package import RegionFailover
 package import ReplayStore
 
-/// Something about a region that needs an operator.
+/// A condition of a region that needs an operator's attention.
 ///
-/// These are the only rules for that. ``Health``, `holdfast doctor`, and the node's status and metrics add their own
+/// The conditions are defined only here. ``Health``, `holdfast doctor`, and the node's status and metrics add their own
 /// wording and advice.
 package enum RegionProblem: String, CaseIterable, Sendable {
     /// Writes are missing, so a replay alone cannot bring the region up to date.
@@ -28,7 +28,7 @@ extension Health.Region {
             queue.oldestMilliseconds(at: now), queue.dead, queue.limitUse(at: now)
         )
         (needsResync, isPaused, pauseReason) = (queue.needsResync, queue.isPaused, queue.pauseReason)
-        // Refusals are stored, so every process sees them.
+        // The number of refused attempts is persisted, so a process that does not run the replay sees it too.
         isFailing = queue.attempts > 0
     }
 

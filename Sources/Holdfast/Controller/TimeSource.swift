@@ -18,7 +18,7 @@ public protocol TimeSource: Sendable {
     /// If a store is opened again in the same boot, its time continues by ``elapsedMilliseconds``, and the wall clock
     /// is ignored.
     var bootIdentity: String? { get }
-    /// Waits for a number of milliseconds; throws if the task is cancelled before.
+    /// Sleeps for a number of milliseconds; throws if the task is cancelled first.
     func sleep(milliseconds: Int64) async throws
 }
 
@@ -35,12 +35,12 @@ extension TimeSource {
         )
     }
 
-    /// Waits by the system's clock.
+    /// The default implementation, which sleeps on the system's clock.
     public func sleep(milliseconds: Int64) async throws {
         try await Task.sleep(for: .milliseconds(max(0, milliseconds)))
     }
 
-    /// Runs `body`; if the time is up first, cancels it, waits for its end and returns nil.
+    /// Runs `body` with a timeout; on expiry, cancels it, waits for it to end and returns nil.
     func run<Value: Sendable>(within milliseconds: Int64, _ body: @escaping @Sendable () async throws -> Value)
         async throws -> Value?
     {
@@ -80,9 +80,9 @@ public struct SystemTime: TimeSource {
     }
 }
 
-/// The controller's time: the machine's boot clock plus a constant.
+/// The controller's time: the machine's boot clock plus a constant offset.
 ///
-/// So setting the wall clock while the controller runs has no effect.
+/// Setting the wall clock while the controller runs therefore has no effect.
 final class ControllerClock: ControllerTime {
     let source: any TimeSource
     private let zero: Atomic<Int64>
@@ -98,7 +98,7 @@ final class ControllerClock: ControllerTime {
         Timestamp(milliseconds: zero.load(ordering: .relaxed)).advanced(by: source.elapsedMilliseconds)
     }
 
-    /// Replaces the constant, and returns the previous one.
+    /// Replaces the offset, and returns the previous one.
     @discardableResult
     func exchange(_ zero: Timestamp) -> Timestamp {
         Timestamp(milliseconds: self.zero.exchange(zero.milliseconds, ordering: .relaxed))
