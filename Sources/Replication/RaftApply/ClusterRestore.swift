@@ -6,11 +6,11 @@ internal import ReplayFormat
 package import ReplayStore
 private import StoreTools
 
-/// Starts a new cluster from a closed store or a backup: writes the first replica's directory, and creates the log.
+/// Bootstraps a new cluster from a closed store or a backup, by writing the first replica and creating the log.
 ///
-/// Each step is durable before the next one, and the creation of the log is the last and commits them all:
+/// Each step is durable before the next one begins. Creating the log is the last step and the commit point:
 ///
-/// 1. The file `RESTORE` in the directory records the request and the log's identity, so that a repeated call continues.
+/// 1. The file `RESTORE` in the directory records the request and the log's identity, so that a retry can resume.
 /// 2. The source is copied to the replica's store.
 /// 3. A local store is marked as moved. It has been locked since before the copy, so the copy has all its writes.
 /// 4. The copy becomes the replica's current store.
@@ -26,7 +26,7 @@ package struct ClusterRestore: Sendable {
         package let hasMoved: Bool
     }
 
-    /// What the source is, as of one commit.
+    /// The properties of the source, read from one consistent snapshot.
     private struct Source: Sendable {
         let superblock: Superblock
         let machine: FailoverMachine.Snapshot
@@ -35,7 +35,7 @@ package struct ClusterRestore: Sendable {
 
         var isLocalStore: Bool { superblock.mode == .local && superblock.backedUp == nil }
 
-        /// Tells the copies of one store apart; a local store keeps its name when it changes or is marked as moved.
+        /// A name that distinguishes copies of one store; a local store keeps it when it changes or is marked as moved.
         var name: String {
             let time = superblock.backedUp ?? machine.time
             return "\(superblock.store)" + (isLocalStore || movedTo != nil ? "" : " at \(time.milliseconds)")
@@ -68,7 +68,7 @@ package struct ClusterRestore: Sendable {
     }
 
     package func run() async throws(HoldfastError) -> Outcome {
-        // Lock the source before judging its content, because the files of a running replica lag behind its log.
+        // Lock the source before inspecting it, because the files of a running replica lag behind its log.
         let isBackup = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) in
             view.superblock.backedUp != nil
         }
@@ -97,7 +97,8 @@ package struct ClusterRestore: Sendable {
             .clock
         let now = max(reading.wall, storeTime.now(reading.elapsed))
         var store = try directory.current()
-        // If the log of an earlier restore was lost, its identity must not return: other replicas still have that history.
+        // If the log of an earlier restore was lost, its identity must not be reused: other replicas still have its
+        // history.
         if existing == nil, let store, try Self.appliedIndex(directory.store(store)) != Self.baseIndex {
             throw directoryIsUsed
         }
@@ -146,7 +147,7 @@ package struct ClusterRestore: Sendable {
         await store.close()
     }
 
-    /// The identity that an earlier attempt has drawn; nil if the directory is unused.
+    /// The log identity that an earlier attempt generated; nil if the directory is unused.
     private func recordedIdentity(for request: String) throws(HoldfastError) -> [UInt8]? {
         let names = (try? FileSystem.names(in: destination)) ?? []
         guard names.contains(where: { $0 != Self.record + ".new" }) else { return nil }
@@ -156,7 +157,7 @@ package struct ClusterRestore: Sendable {
         return stride(from: 1, to: digits.count, by: 2).compactMap { UInt8(String(digits[($0 - 1)...$0]), radix: 16) }
     }
 
-    // MARK: Reading and refusing
+    // MARK: Reading and validating the source
 
     private static func read(_ path: String) throws(HoldfastError) -> Source {
         try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
@@ -208,7 +209,8 @@ package struct ClusterRestore: Sendable {
                     + "\(queue.rawBytes). Nothing was changed. Raise that region's limit in bytes first."
             )
         }
-        // A replica takes a gap that no operator has cut for damage of its own disk, and all replicas would have it.
+        // A replica treats a gap that no operator's removal explains as local disk damage, and every replica would
+        // inherit this gap.
         let damaged = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) -> RegionID? in
             for (region, row) in try view.regionRows() where row.hasGaps {
                 var positions = row.entries

@@ -4,7 +4,7 @@ extension HoldfastError {
     static let noDeployment = Self(code: .notConfigured, message: "The log has no deployment yet. Configure it first.")
     static let notProposed = Self(code: .cancelled, message: "The task was cancelled before anything was proposed.")
 
-    /// Whether the engine has not answered, so that a later call may succeed.
+    /// Whether the engine was unavailable or did not respond, so that a retry may succeed.
     var isOutage: Bool { code == .logUnavailable || code == .outcomeUnknown }
 
     /// Whether this replica's disk has no space left; the limit of a queue is another kind of `full`.

@@ -4,7 +4,7 @@ public import ReplayStore
 
 /// The state of a replica at one index.
 public struct ReplicaView: Sendable, Hashable {
-    /// The last entry whose effects are in it.
+    /// The index of the last entry that the view reflects.
     public var index: UInt64
     /// Roles, states and epoch; nil before the deployment is configured.
     public var machine: FailoverMachine?

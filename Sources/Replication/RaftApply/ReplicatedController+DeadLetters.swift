@@ -3,13 +3,13 @@ public import RegionFailover
 public import ReplayStore
 
 extension ReplicatedController {
-    /// Dead letters of a region, in the order of their positions, as this replica has them.
+    /// Returns a region's dead letters from this replica, in order of position.
     ///
     /// - Parameters:
     ///   - region: The region that has not received them.
     ///   - position: The first position.
-    ///   - limit: The most that are returned.
-    ///   - consistency: How fresh the read is.
+    ///   - limit: The maximum number of dead letters to return.
+    ///   - consistency: How recent the data must be.
     /// - Returns: The letters; empty if there are none from `position` on.
     /// - Throws: `HoldfastError`: the errors of ``Replica/wait(for:)``, `unknownRegion`, `needsSnapshot`, `closed` or
     ///   `ioFailed`.
@@ -23,11 +23,11 @@ extension ReplicatedController {
         return try await replica.stateMachine.store.deadLetters(of: region, from: position, limit: limit)
     }
 
-    /// The positions of the selected dead letters whose key has a newer write in the queue, as this replica has them.
+    /// Returns the positions of the selected dead letters whose key has a newer write in the queue.
     ///
-    /// A retry would bring their old values to the region after the newer ones; see `RegionFailoverController`.
+    /// Retrying them would deliver stale values after the newer ones; see `RegionFailoverController`.
     ///
-    /// - Returns: Their positions; empty if no dead letter would bring an old value back.
+    /// - Returns: The positions; empty if no selected dead letter has been superseded.
     /// - Throws: `HoldfastError`: the errors of ``Replica/wait(for:)``, `unknownRegion`, `needsSnapshot`, `closed` or
     ///   `ioFailed`.
     public func replacedDeadLetters(
@@ -39,10 +39,10 @@ extension ReplicatedController {
         return try await replica.stateMachine.store.replacedLetters(of: region, selection)
     }
 
-    /// Queues dead letters again, behind all waiting entries; see `RegionFailoverController`.
+    /// Requeues dead letters at the end of the queue; see `RegionFailoverController`.
     ///
-    /// Writes that become dead letters during the call are not included. The call works in steps. After an error,
-    /// `HoldfastError/count` letters are queued, and the others are still dead letters, as far as is known.
+    /// Writes that become dead letters during the call are not included. The call works in batches and is not atomic.
+    /// After an error, `HoldfastError/count` is the number that are known to have been requeued.
     ///
     /// - Returns: How many were queued.
     /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.

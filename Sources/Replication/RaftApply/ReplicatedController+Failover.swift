@@ -3,7 +3,7 @@ public import RegionFailover
 public import ReplayFormat
 public import ReplayStore
 
-// The standalone controller has these calls as well, so the protocol describes them.
+// The standalone controller has the same methods, so they are documented on the protocol.
 // swift-format-ignore: AllPublicDeclarationsHaveDocumentation
 extension ReplicatedController: DeploymentController {
     @discardableResult
@@ -121,7 +121,7 @@ extension ReplicatedController: DeploymentController {
 }
 
 extension ReplicatedController {
-    /// Which region would lead after a failover now, and what each region lacks; changes nothing.
+    /// Returns which region a failover would promote now, and what each region is missing, without changing anything.
     ///
     /// - Throws: `HoldfastError` with `notConfigured`, or the errors of ``view(_:)``.
     public func plan(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> FailoverPlan {

@@ -4,10 +4,11 @@ public import RegionFailover
 internal import ReplayStore
 
 extension ReplicatedController {
-    /// Takes commands on `control.sock` in the replica's directory, until the task is cancelled.
+    /// Serves `control.sock` in the replica's directory until the task is cancelled.
     ///
-    /// The tool then works with that directory as with a standalone store, and each change goes through the log. Run it
-    /// beside ``Replica/run()``. If the socket cannot be created, the log says why, and this returns at once.
+    /// The `holdfast` tool can then use that directory like a standalone store, and every change goes through the
+    /// replicated log. Run this alongside ``Replica/run()``. If the socket cannot be created, the call logs the reason
+    /// and returns at once.
     ///
     /// - Parameter promoted: Called with each change of the acting primary that a client of the socket has caused.
     public func listen(promoted: @escaping @Sendable (Promotion) -> Void = { _ in }) async {
@@ -27,7 +28,7 @@ extension ReplicatedController {
         return queues
     }
 
-    /// Answers a message that the `ControllerLink` of a `RegionService` has sent; an error is an answer too.
+    /// Handles a request from the `ControllerLink` of a `RegionService`, and returns the encoded response or error.
     public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
         await ReplicatedQueues(self).answer(linked: Array(message))
     }

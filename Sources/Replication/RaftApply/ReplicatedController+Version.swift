@@ -6,17 +6,22 @@ public import ReplayStore
 extension ReplicatedController {
     /// Switches every replica to the rules of this version of Holdfast for all later commands.
     ///
-    /// Before that, the replicas of an existing deployment follow its older rules, so that members can be upgraded one by
-    /// one. Call it once all members run this version. It waits for a report of each member. If one is older or absent,
-    /// nothing changes: an older member would stop with `unknownCommand`. The switch cannot be undone. Calling it again
-    /// changes nothing.
+    /// Until this call, the replicas of an existing deployment follow the older rules, which allows a rolling upgrade.
+    /// Call it once all members run this version. It waits for a fresh report from every member, and changes nothing if
+    /// one is absent or runs an older version, because such a member would stop with `unknownCommand`. The switch
+    /// cannot be undone, and the call is idempotent.
     ///
     /// | version | rule |
     /// |---|---|
-    /// | 2 | A write that differs from the queued write of the same identity is refused with `identityConflict`. An equal one is a duplicate, however old its identity is |
-    /// | 3 | A failover prefers regions that are not behind, and can be given the next primary. The tool can drain a queue, and drop what exceeds its limits. Leases, and a switchover under load |
-    /// | 4 | Write-ahead replication. The store detects a restored outbox, and counts the late writes of a former primary |
-    /// | 5 | Every change checks its epoch condition atomically. The history says who has changed the primary, and why |
+    /// | 2 | A write that differs from the queued write with its identity is refused with `identityConflict` |
+    /// | 2 | An identical write is a duplicate, however old its identity is |
+    /// | 3 | A failover prefers regions that are not behind, and can be given the next primary |
+    /// | 3 | The tool can drain a queue, and drop what exceeds its limits |
+    /// | 3 | Leases, and a switchover under load |
+    /// | 4 | Write-ahead replication |
+    /// | 4 | The store detects a restored outbox, and counts the late writes of a former primary |
+    /// | 5 | Every change checks its epoch condition atomically |
+    /// | 5 | The history records who changed the primary, and why |
     /// | 6 | An operator can drop, park and move queued entries |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
@@ -26,9 +31,9 @@ extension ReplicatedController {
         _ = try await execute(.raiseVersion(FailoverCommand.versionMax))
     }
 
-    /// Refuses a command of `version` while the log has older rules: a member with an older program would stop at it.
+    /// Throws unless the log has reached `version`, because a member with an older program would stop at the command.
     ///
-    /// `lack`: What the older rules do not allow, for the message.
+    /// `lack` describes, for the error message, what the older rules do not allow.
     func requireNewRules(
         for attempt: String,
         of region: RegionID?,
@@ -58,16 +63,16 @@ extension ReplicatedController {
 
     /// Lets a new deployment start with the newest rules that all members know.
     private func startWithNewestRules() async throws(HoldfastError) {
-        // The deployment may exist already, and this replica may not have heard of it yet.
+        // The deployment may already exist in entries that this replica has not applied yet.
         try await replica.wait(for: .linearizable)
         guard replica.stateMachine.machine == nil else { return }
         let newest = try await replica.engine.members().reduce(FailoverCommand.versionMax) { min($0, $1.knownVersion) }
         if newest > replica.stateMachine.version { _ = try await execute(.raiseVersion(newest)) }
     }
 
-    /// Throws unless every member reports again that its program knows the newest version.
+    /// Throws unless every member sends a fresh report that shows support for the newest version.
     ///
-    /// The reports that exist already say nothing about a member that has ended since.
+    /// An existing report is not enough, because its member may have stopped since.
     private func checkMembers() async throws(HoldfastError) {
         let (engine, options, source) = (replica.engine, replica.options, replica.clock.source)
         let before = try await engine.members().reduce(into: [:]) { $0[$1.member] = $1.at }
@@ -77,7 +82,7 @@ extension ReplicatedController {
             let own = reports.first { $0.member == options.name }
             var absent = reports.filter { before[$0.member] == $0.at }.map(\.member)
             if own == nil { absent.append(options.name) }
-            // An engine that does not store a report's version says nothing about the members' programs.
+            // If even this member's report has no version, the engine does not store versions, so none can be checked.
             let older = reports.filter { own?.version != nil && $0.knownVersion < FailoverCommand.versionMax }
                 .map(\.member)
             guard !absent.isEmpty || !older.isEmpty else { return }

@@ -5,22 +5,24 @@ public import ReplayStore
 
 /// The failover controller of a replicated deployment.
 ///
-/// It has the same calls as `RegionFailoverController`, but executes them through a replicated log. `DeploymentController`
-/// describes the shared ones. When a call returns, a majority has stored its command durably, and this replica has applied
-/// it. If a call is refused, nothing has changed. After `outcomeUnknown`, the command may have been executed, or may still be.
+/// It has the same methods as `RegionFailoverController`, but executes them through a replicated log;
+/// `DeploymentController` documents the shared ones. When a call returns, a quorum has stored its command durably, and
+/// this replica has applied it. A refused call has changed nothing. After `outcomeUnknown`, the command may have been
+/// executed, or may still be executed later.
 ///
 /// The first `configure` creates the deployment, with epoch 1, and with `firstPrimary` or else `local` as the primary.
-/// Replicas send no heartbeats of their own, so `local` has no other meaning here. Limits count uncompressed bytes. A new
-/// deployment uses the newest rules that all members know: see ``raiseVersion()``.
+/// Replicas send no heartbeats of their own, so `local` has no other meaning here. Limits count uncompressed bytes. A
+/// new deployment uses the newest rules that all members know: see ``raiseVersion()``.
 ///
-/// A repeated call is a new command. Appends are safe to repeat if you have given each write its identity.
+/// Retries within one call are deduplicated, but calling a method again proposes a new command. Appends are idempotent
+/// if you give each write its own identity.
 public final class ReplicatedController: Sendable {
-    /// The replica that proposes the commands and answers the reads.
+    /// The replica that proposes the commands and serves the reads.
     public let replica: Replica
     let session: ReplicaSession
     private let appends: SharedAppends
 
-    /// Creates a controller over a replica, whose ``Replica/run()`` must be running for a call to end.
+    /// Creates a controller on top of a replica; calls complete only while ``Replica/run()`` is running.
     ///
     /// - Parameters:
     ///   - replica: The replica.
@@ -43,8 +45,8 @@ public final class ReplicatedController: Sendable {
 
     /// Records a heartbeat of a region.
     ///
-    /// A heartbeat that changes the region's state is proposed, and has been applied when this returns. This member
-    /// reports all other heartbeats to the log soon, with the time of this call.
+    /// A heartbeat that changes the region's state is proposed, and has been applied when the call returns. All other
+    /// heartbeats are batched: this member reports them to the log shortly afterwards, with the time of this call.
     ///
     /// - Returns: `recovering` or `healthy`, if the state changed.
     /// - Throws: `HoldfastError`: `notConfigured`, a refusal, or an error of the proposal, such as `outcomeUnknown`.
@@ -82,11 +84,11 @@ public final class ReplicatedController: Sendable {
 
     // MARK: Writes that a region has not received
 
-    /// Appends writes to the queues of several regions: to all of them, or to none.
+    /// Appends writes atomically to the queues of several regions.
     ///
-    /// On return, a majority has stored the writes durably. Concurrent calls share a command of the log. A write is not
-    /// queued again if the queue has had its identity before. After ``raiseVersion()``, a write is refused with
-    /// `identityConflict` if it differs from the queued write of the same identity.
+    /// On return, a quorum has stored the writes durably. Concurrent calls are batched into one log command. A write
+    /// whose identity the queue has already seen is a duplicate, and is not queued again. After ``raiseVersion()``, a
+    /// write is refused with `identityConflict` if it differs from the queued write with the same identity.
     ///
     /// - Parameters:
     ///   - writes: At most `StoreLimits/callEntriesMax` writes of `StoreLimits/callBytesMax` bytes in all. A call
@@ -118,10 +120,10 @@ public final class ReplicatedController: Sendable {
         return receipt
     }
 
-    /// Queues writes for several regions, for all of them or for none, and gives each write an identity.
+    /// Assigns an identity to each write, and appends the writes atomically to the queues of several regions.
     ///
-    /// A repeated call queues the writes again. If the outcome of the calls can be unknown to you, such as after
-    /// `outcomeUnknown`, number the writes yourself.
+    /// This call is not idempotent: repeating it queues the writes again. If you need to retry, for example after
+    /// `outcomeUnknown`, assign the identities yourself.
     ///
     /// - Returns: A receipt for each region, in the order given.
     /// - Throws: `HoldfastError`, as for writes with an identity.
@@ -169,7 +171,7 @@ public final class ReplicatedController: Sendable {
         )
     }
 
-    /// The command of an append; compresses the writes.
+    /// Builds an append command, compressing the writes.
     package static func command(
         appending writes: [OutstandingWrite],
         to regions: [RegionID],
@@ -180,13 +182,14 @@ public final class ReplicatedController: Sendable {
         .append(regions, LogFrame.build(writes, enqueuedAt: now, level: level), ifEpoch: ifEpoch)
     }
 
-    /// Removes entries from a queue and returns them, in one step.
+    /// Removes entries from a queue and returns them, atomically.
     ///
-    /// An entry is returned at most once: if the caller does not get the answer, the entry is lost.
+    /// Delivery is at most once: if the response does not reach the caller, the entries are lost.
     ///
     /// - Parameters:
     ///   - region: The region of the queue.
-    ///   - max: The most entries. The call also returns at most 768 KiB, unless the first entry alone is larger.
+    ///   - max: The maximum number of entries. The call also returns at most 768 KiB, unless the first entry alone is
+    ///     larger.
     /// - Returns: The entries, and how many are left.
     /// - Throws: `HoldfastError`: a refusal, or an error of the proposal, such as `outcomeUnknown`.
     public func drain(_ region: RegionID, max: Int = .max) async throws(HoldfastError) -> DrainReceipt {
@@ -240,13 +243,13 @@ public final class ReplicatedController: Sendable {
         return try await store.read { (view) throws(HoldfastError) in try view.longHistory().map(\.event) }
     }
 
-    /// Entries from the head of a region's queue, in order, as this replica has them.
+    /// Returns entries from the head of a region's queue on this replica, in order, without removing them.
     ///
     /// - Parameters:
     ///   - region: The region.
-    ///   - entriesMax: The most entries.
-    ///   - bytesMax: The most bytes of keys, values and clocks; a larger entry is returned alone.
-    ///   - consistency: How fresh the read is.
+    ///   - entriesMax: The maximum number of entries.
+    ///   - bytesMax: The maximum total size of keys, values and clocks; a larger entry is returned alone.
+    ///   - consistency: How recent the data must be.
     /// - Returns: The entries; empty if the queue is empty.
     /// - Throws: `HoldfastError`: the errors of ``Replica/wait(for:)``, `unknownRegion`, `needsSnapshot`, `closed` or
     ///   `ioFailed`.

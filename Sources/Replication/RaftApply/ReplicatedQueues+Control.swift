@@ -12,7 +12,7 @@ extension ReplicatedQueues: ControlTarget {
 
     func newest() async throws(HoldfastError) -> FailoverMachine { try await controller.machine(.linearizable) }
 
-    /// Only the leading member sends, so this one can only know that there is such work.
+    /// Whether the queue is presumably being replayed; only the leader sends, so this checks for `whileLeading` work.
     func isSent(_ region: RegionID) -> Bool {
         replica.whileLeading != nil && replica.stateMachine.version >= FailoverCommand.choosingVersion
     }

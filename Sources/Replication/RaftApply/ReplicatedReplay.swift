@@ -7,13 +7,13 @@ internal import ReplayStore
 extension ReplayService {
     /// Creates a service that sends the queues of a replicated controller; nothing is sent before `run()`.
     ///
-    /// Run it only on the leading replica, as `whileLeading` of ``Replica``, because every replica has the same queues.
-    /// A replica that has just lost the leadership can still send at the same time as its successor. So a region may
-    /// receive a batch again after a later one. It must recognize writes by their identity in any case.
-    /// Acknowledgements, attempts, dead letters and pauses go through the log.
+    /// Every replica has the same queues, so run the service only on the leader, as the `whileLeading` work of
+    /// ``Replica``. A deposed leader can briefly send at the same time as its successor, so a region may receive a
+    /// batch again after a later one. Receivers must always deduplicate writes by identity. Acknowledgements, attempt
+    /// counts, dead letters and pauses go through the log.
     ///
-    /// Deliveries and answers to probes count as heartbeats of secondary regions. The acting primary needs its own: that
-    /// it answers the replicas does not show that it serves clients.
+    /// Successful deliveries and probes count as heartbeats of secondary regions. The acting primary must send its own
+    /// heartbeats, because responding to the replicas does not prove that it is serving clients.
     ///
     /// - Parameters:
     ///   - controller: The controller whose queues are sent.
@@ -27,9 +27,9 @@ extension ReplayService {
         self.init(ReplicatedQueues(controller), targets: sinks, graceMilliseconds: graceMilliseconds)
     }
 
-    /// Creates a service that sends the queues of a replicated controller by closures.
+    /// Creates a service that sends the queues of a replicated controller through closures.
     ///
-    /// It is the same otherwise, but cannot ask the regions whether they are there. So send their heartbeats yourself.
+    /// Unlike a service with targets, it cannot probe the regions, so you must send their heartbeats yourself.
     ///
     /// - Parameters:
     ///   - controller: The controller whose queues are sent.
@@ -66,13 +66,13 @@ struct ReplicatedQueues: StoreQueues {
         adding puts: [Int]
     ) async throws(HoldfastError) -> FailoverOutcome {
         let outcome = try await controller.execute(command)
-        // The response of a database can change the primary of a write-ahead log.
+        // With write-ahead replication, a response from a region's database can cause a change of primary.
         for event in outcome.events { replica.options.logger.lead(event, by: "the write-ahead log") }
         return outcome
     }
 
     func heard(from region: RegionID) async {
-        // Wake the replay in any case, because a primary that is back gets its queue too.
+        // Record no heartbeat for the primary, but wake its replay: it may have a backlog too.
         guard region != machine?.actingPrimary else { return store.heartbeats.wake(region) }
         // Ignore an error: the next delivery or probe tries again.
         _ = try? await controller.heartbeat(region)

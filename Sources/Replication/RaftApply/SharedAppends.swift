@@ -3,15 +3,15 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// Combines concurrent appends into one command of the log.
+/// Batches concurrent appends into one log command, in the manner of a group commit.
 ///
-/// The first call is sent at once. Calls that arrive meanwhile wait and share a command, because a command with many
-/// writes costs the cluster about as much as one with few. If a command is refused because of the writes of one call,
-/// the other calls still succeed.
+/// The first call is proposed at once. Calls that arrive while it is in flight share the next command, because a
+/// command with many writes costs the cluster about as much as one with few. If a shared command is refused because of
+/// one call's writes, each call is retried alone, so that the others still succeed.
 ///
-/// Callers usually append again as soon as they have their result. If the next command left at once, they would split into
-/// two groups that take turns. So it lingers briefly for as many calls as the last command has answered. A single caller
-/// never waits.
+/// Callers usually append again as soon as they have their result. If the next command were proposed immediately, they
+/// would split into two groups that alternate. The next command therefore lingers briefly, until as many new calls have
+/// arrived as the previous command completed. A single caller never waits.
 final class SharedAppends: Sendable {
     /// The parameters that all calls of a command must share.
     struct Target: Hashable, Sendable {
@@ -24,15 +24,16 @@ final class SharedAppends: Sendable {
     /// Sends writes as one command.
     typealias Send = @Sendable ([OutstandingWrite], Target) async throws(HoldfastError) -> [AppendReceipt]
 
-    /// The most commands under way at once.
+    /// The maximum number of commands in flight.
     private static let commandsMax = 2
-    /// How long the last command must have been under way before one that is not full joins it.
+    /// How long the previous command must have been in flight before a partly filled one is pipelined behind it.
     ///
-    /// On a fast log, more commands would only be smaller, and cost more. Between distant members, they shorten the wait.
+    /// On a fast log, pipelining would only produce smaller batches at a higher cost. Between distant members, it
+    /// reduces latency.
     private static let slowNanoseconds: UInt64 = 20_000_000
-    /// The longest linger; it is also at most as long as the last command took.
+    /// The maximum linger time; a linger also never exceeds the latency of the previous command.
     private static let lingerNanosecondsMax: UInt64 = 5_000_000
-    /// The most bytes and writes in a shared command; a larger call is sent alone.
+    /// The limits on the bytes and the writes in a shared command; a larger call is sent alone.
     static let bytesMax = 256 << 10
     static let writesMax = 4096
 
@@ -89,7 +90,7 @@ final class SharedAppends: Sendable {
         call.end(.failure(error))
     }
 
-    /// Sends the next waiting calls, unless they are better off waiting for a command under way.
+    /// Proposes the next batch, unless it should linger or wait for a command in flight.
     private func start() {
         let now = System.monotonicNanoseconds
         let calls = state.withLock { state -> [SharedAppend] in
@@ -109,7 +110,7 @@ final class SharedAppends: Sendable {
         }
     }
 
-    /// Ends a command, and sends the next one when its `count` callers are back, or at the end of the linger.
+    /// Records that a command has completed, and lingers until its `count` callers append again or the time is up.
     private func linger(for count: Int, sentAt: UInt64) {
         let now = System.monotonicNanoseconds
         let nanoseconds = min(Self.lingerNanosecondsMax, now - sentAt)

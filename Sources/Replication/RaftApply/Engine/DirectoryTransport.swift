@@ -66,7 +66,7 @@ public struct DirectoryTransport: SnapshotTransport {
 
     /// The files of a member's snapshots, oldest first.
     private func names(of member: String) -> [String] {
-        // Only the length tells the files of the member "eu" from those of "eu-west".
+        // Only the length of the name distinguishes the files of member "eu" from those of "eu-west".
         let length = Self.name(member, 0).utf8.count
         let all = (try? FileSystem.names(in: path)) ?? []
         return all.filter { $0.hasPrefix(member + "-") && $0.hasSuffix(Self.suffix) && $0.utf8.count == length }

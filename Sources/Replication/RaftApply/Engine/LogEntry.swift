@@ -2,9 +2,9 @@ private import ReplayFormat
 
 /// One entry of a replicated log: a command and its index.
 public struct LogEntry: Sendable, Hashable {
-    /// The position in the log, which rises from entry to entry, with gaps for records that are not commands.
+    /// The position in the log; indices increase, but have gaps where the engine has records that are not commands.
     public var index: UInt64
-    /// The term in which the entry was committed; 0 if the engine does not give it.
+    /// The term in which the entry was committed; 0 if the engine does not provide it.
     ///
     /// The term is stored with the applied index. It affects no decision and no digest.
     public var term: UInt64
@@ -21,9 +21,9 @@ public struct LogEntry: Sendable, Hashable {
 
 /// The last entry whose effects are in a store.
 public struct AppliedPosition: Sendable, Hashable {
-    /// Its index; 0 before the first.
+    /// The index of the entry; 0 if nothing has been applied.
     public var index: UInt64
-    /// Its term; 0 if the engine does not give it.
+    /// The term of the entry; 0 if the engine does not provide it.
     public var term: UInt64
 
     /// Creates a position.
@@ -36,14 +36,14 @@ public struct AppliedPosition: Sendable, Hashable {
     public static var zero: Self { Self(index: 0) }
 }
 
-/// Identifies a session: the proposals of one client, numbered by their sequences.
+/// Identifies a client session, within which commands are numbered for deduplication.
 ///
-/// A command opens the session, and the command's index is part of the identity. So a deleted session never comes back,
-/// however late a second copy of a command arrives.
+/// A session is opened by a log entry, and the index of that entry is part of its identity. An evicted session can
+/// therefore never be recreated, however late a duplicate of one of its commands arrives.
 public struct SessionID: Sendable, Hashable, Comparable, CustomStringConvertible {
     /// The index of the entry that opened it; 0 in the proposal that opens one.
     public var index: UInt64
-    /// A random number, with which the client recognizes its own session.
+    /// A random number by which the client recognises its own session.
     public var nonce: UInt64
 
     /// Creates an identity.
@@ -67,7 +67,11 @@ public struct SessionID: Sendable, Hashable, Comparable, CustomStringConvertible
     public static func < (lhs: Self, rhs: Self) -> Bool { (lhs.index, lhs.nonce) < (rhs.index, rhs.nonce) }
 }
 
-/// Identifies one command; a retry uses the same identity, so that the command is executed once.
+/// Identifies one command, so that replicas can deduplicate its retries.
+///
+/// Replicas execute the first copy of a command in the log, and cache its outcome under the session and sequence
+/// number. A retry must use the same identity. It then gets the cached outcome, or `sessionExpired` if that has been
+/// deleted, and is never executed a second time.
 public struct ProposalID: Sendable, Hashable, CustomStringConvertible {
     /// The session of the command.
     public var session: SessionID

@@ -10,12 +10,12 @@ package protocol NewLog: Sendable {
     /// - Throws: `HoldfastError` with `alreadyExists` if other data is in the log's place.
     func existingIdentity() async throws(HoldfastError) -> [UInt8]?
 
-    /// Draws an identity, without creating the log.
+    /// Generates a new identity, without creating the log.
     func drawIdentity() async throws(HoldfastError) -> [UInt8]
 
     /// Creates the log as if it had been trimmed through `index`, so that an empty replica needs a snapshot.
     ///
-    /// `first`: Its first entry, which must get a higher index.
+    /// `first` becomes the log's first entry, and must get an index above `index`.
     ///
     /// - Throws: `HoldfastError` with `alreadyExists` if another log has taken the place meanwhile.
     func create(_ identity: [UInt8], trimmedThrough index: UInt64, first: CommandEnvelope) async throws(HoldfastError)

@@ -1,11 +1,11 @@
 public import ReplayStore
 
-/// A consensus engine, as a replica uses it: it orders commands, and lets the members know of each other.
+/// The interface to a consensus engine, which orders commands, shares member reports and elects a leader.
 ///
-/// Holdfast has no consensus algorithm of its own. A service whose log the replicas read, such as etcd, is a
-/// ``ReplicatedLog``. An engine that calls back for each entry is connected by a ``RaftPlug``, without a type of yours.
+/// Holdfast has no consensus algorithm of its own. For a service whose log the replicas read, such as etcd, implement
+/// ``ReplicatedLog``. For an engine that calls back for each entry, use a ``RaftPlug``, which needs no conformance.
 ///
-/// Several tasks may make every call at once. A waiting call ends soon after its task is cancelled.
+/// Every method must be safe to call from several tasks at once, and must return soon after its task is cancelled.
 public protocol ConsensusEngine: Sendable {
     /// Appends a command to the log.
     ///
@@ -23,10 +23,11 @@ public protocol ConsensusEngine: Sendable {
     func propose(_ command: [UInt8], as id: ProposalID, while leadership: Leadership?) async throws(HoldfastError)
         -> UInt64
 
-    /// The index that a member must have applied for a linearizable read: it covers all proposals before this call.
+    /// Returns the read index, which a member must have applied before it serves a linearizable read.
     ///
-    /// Return the index of an entry that every member gets to apply. The engine's own last index may belong to another
-    /// entry, such as the first one of a new leader. Then the read would wait until the next command is applied.
+    /// The index must cover every proposal that completed before this call, and must belong to an entry that is
+    /// delivered to every member. The engine's own last index may belong to an internal entry, such as a new leader's
+    /// no-op. A read would then block until the next command is applied.
     ///
     /// - Throws: `HoldfastError` with `logUnavailable`.
     func barrier() async throws(HoldfastError) -> UInt64
@@ -46,16 +47,16 @@ public protocol ConsensusEngine: Sendable {
     /// - Throws: `HoldfastError`, with `logUnavailable` or `outcomeUnknown`.
     func forget(member: String) async throws(HoldfastError)
 
-    /// Waits until this member leads, and then runs `body`. Use it for work that only one member may do.
+    /// Waits until this member is the leader, and then runs `body`, for work that only one member may do.
     ///
-    /// A leadership alone protects nothing, because it can be lost at any moment without notice. So pass it to each
-    /// proposal that depends on it, or fence the work with the epoch.
+    /// Leadership alone does not guarantee mutual exclusion, because it can be lost at any moment without notice. Pass
+    /// the ``Leadership`` to each proposal that depends on it, or use the epoch as a fencing token.
     ///
     /// - Parameters:
     ///   - member: This member's name.
-    ///   - body: Runs while this member leads; its task is cancelled soon after the leadership is lost.
-    /// - Throws: `HoldfastError` with `logUnavailable`, and the errors of `body`. A lost leadership alone is no error: the
-    ///   call returns once `body` has ended.
+    ///   - body: Runs while this member is the leader; its task is cancelled soon after the leadership is lost.
+    /// - Throws: `HoldfastError` with `logUnavailable`, and the errors of `body`. A lost leadership alone is no error:
+    ///   the call returns once `body` has ended.
     func lead(as member: String, _ body: @escaping @Sendable (Leadership) async throws -> Void) async throws
 
     /// Closes every connection. Waiting calls end with `logUnavailable` or `outcomeUnknown`.
@@ -65,7 +66,7 @@ public protocol ConsensusEngine: Sendable {
 extension ConsensusEngine {
     /// Appends a command to the log.
     ///
-    /// Any member can do this, even if it does not lead.
+    /// Any member can call this, not only the leader.
     public func propose(_ command: [UInt8], as id: ProposalID) async throws(HoldfastError) -> UInt64 {
         try await propose(command, as: id, while: nil)
     }
@@ -73,9 +74,9 @@ extension ConsensusEngine {
 
 /// A member's report to the others.
 public struct MemberReport: Sendable, Hashable, Codable {
-    /// Its name, the same after a restart: 1 to 63 of `A-Z a-z 0-9 . _ -`.
+    /// The member's name, which is stable across restarts: 1 to 63 characters from `A-Z a-z 0-9 . _ -`.
     public var member: String
-    /// The last index whose effects are on its disk.
+    /// The last index whose effects are durable on the member's disk.
     public var syncedIndex: UInt64
     /// The index of its last digest; 0 before the first.
     public var digestIndex: UInt64
@@ -83,11 +84,11 @@ public struct MemberReport: Sendable, Hashable, Codable {
     public var digest: String
     /// When the report was made, in milliseconds of the log's time.
     public var at: Int64
-    /// The index of the newest snapshot if this member needs it and cannot get it; 0 if none was published.
+    /// Set if the member needs a snapshot and cannot get one: the newest snapshot's index, or 0 if none is published.
     public var missingSnapshot: UInt64?
-    /// The newest version of the commands that its program knows; nil for a program that does not report it.
+    /// The newest command version that the member supports; nil if its program does not report one.
     public var version: UInt32?
-    /// The space on its disk; nil for a program that does not report it.
+    /// The member's disk space; nil if its program does not report it.
     public var space: ReplicaSpace?
 
     /// Creates a report.
@@ -108,11 +109,11 @@ public struct MemberReport: Sendable, Hashable, Codable {
     }
 }
 
-/// The engine's confirmation that a member leads.
+/// A fencing token that the engine issues to the leader.
 public struct Leadership: Sendable, Hashable {
     /// The name of the member.
     public var member: String
-    /// The data with which the engine checks whether the member still leads, such as the revision of an election.
+    /// The data with which the engine checks that the member is still the leader, such as an election's revision.
     public var token: [UInt8]
 
     /// Creates a leadership; only engines need this.
@@ -124,17 +125,17 @@ public struct Leadership: Sendable, Hashable {
 
 /// The limits of replication.
 public enum ReplicationLimits {
-    /// The most bytes in an entry of the log: 1 MiB.
+    /// The maximum size of a log entry: 1 MiB.
     public static let commandBytesMax = 1 << 20
-    /// The most outcomes that are kept for a session: 1,024.
+    /// The maximum number of outcomes that are cached for one session: 1,024.
     public static let sessionWindow: UInt64 = 1024
-    /// The most sessions: 1,024.
+    /// The maximum number of sessions: 1,024.
     ///
-    /// Opening one more deletes the session that was not used for the longest time.
+    /// Opening one more evicts the least recently used session.
     public static let sessionsMax = 1024
-    /// The most bytes of the stored parts of incomplete commands: 256 MiB.
+    /// The maximum total size of the staged parts of incomplete commands: 256 MiB.
     public static let stagedBytesMax = 256 << 20
-    /// The most digests that are kept: 64.
+    /// The maximum number of stored digests: 64.
     public static let digestsMax = 64
     /// The distance between two digests, in indices of the log: 1,024.
     public static let digestInterval: UInt64 = 1024
@@ -142,7 +143,7 @@ public enum ReplicationLimits {
     public static let clockStepMilliseconds: Int64 = 60_000
 }
 
-/// A log that a replica reads, as a service such as etcd provides it; `EtcdLog` is one.
+/// A consensus log that replicas read from a service such as etcd; `EtcdLog` is one implementation.
 ///
 /// The replicas trim this log, and send each other snapshots through a ``SnapshotTransport``. If your engine does both
 /// itself, and calls back for each entry, use a ``RaftPlug`` instead.
@@ -151,17 +152,18 @@ public enum ReplicationLimits {
 public protocol ReplicatedLog: ConsensusEngine {
     /// The identity of the log: the same for every member, and different from that of every other log.
     ///
-    /// Ask the engine itself for the last index. One that only counts the entries that this member has applied would be
-    /// too low after a restart, and the replica would stop with `logWentBack`.
+    /// Get the last index from the engine itself. An index that counts only the entries that this member has applied
+    /// would be too low after a restart, and the replica would stop with `logWentBack`.
     ///
     /// - Throws: `HoldfastError` with `logUnavailable`.
     func identity() async throws(HoldfastError) -> LogIdentity
 
     /// The entries above `index`, in order, as they are committed.
     ///
-    /// The sequence waits for new entries until the caller stops reading. After an outage of the engine, it continues.
-    /// An entry may come more than once. The replica also calls this for entries that it has applied before, such as the
-    /// last one after each start. So read them from the log: a stream of new entries is not enough.
+    /// The sequence waits for new entries until the caller stops iterating, and resumes after an outage of the engine.
+    /// An entry may be delivered more than once. The replica also requests entries that it has already applied, such as
+    /// its last one after each start, so the implementation must read the stored log; a stream of new entries is not
+    /// enough.
     ///
     /// - Throws: From the iterator: `HoldfastError` with `logWentBack` if the log ends below `index`.
     func entries(after index: UInt64) -> any AsyncSequence<LogDelivery, any Error>
@@ -204,7 +206,8 @@ public struct LogIdentity: Sendable, Hashable {
 public enum LogDelivery: Sendable, Hashable {
     /// Entries in order, at least one.
     case entries([LogEntry])
-    /// The log has deleted entries up to this index that the reader needs: the reader must take a snapshot.
+    /// The log has been compacted through this index, past entries that the reader needs, so it must install a
+    /// snapshot.
     ///
     /// This is the last element.
     case compacted(through: UInt64)

@@ -1,23 +1,23 @@
 private import Dispatch
 internal import Platform
 
-/// The entries that the engine has handed over, and that are not applied yet.
+/// A bounded queue of the committed entries that the engine has delivered and the replica has not applied yet.
 final class ApplyQueue: Sendable {
     /// What the replica must do next.
     enum Step: Sendable {
         case apply([LogEntry])
-        /// Resume the waiting call, and go on once it has resumed the task that it gets.
+        /// Resume the waiting caller, pass it a continuation, and apply nothing until it resumes that continuation.
         case pause(CheckedContinuation<CheckedContinuation<Void, Never>?, Never>)
     }
 
     private struct State: Sendable {
         var entries: [LogEntry] = []
         var bytes = 0
-        /// The calls that wait until the entries before them are applied, each with the number of those entries.
+        /// The pending pause requests, each with the number of queued entries that must be applied before it.
         var pauses: [(after: Int, waiting: CheckedContinuation<CheckedContinuation<Void, Never>?, Never>)] = []
         var last: UInt64 = 0
         var reader: CheckedContinuation<Step?, Never>?
-        /// How many threads of the engine wait in ``put(_:)``, because too many bytes are not applied yet.
+        /// The number of engine threads that are blocked in ``put(_:)`` because the queue is full.
         var blocked = 0
         var isEnded = false
 
@@ -41,23 +41,23 @@ final class ApplyQueue: Sendable {
         }
     }
 
-    /// How many bytes may wait before the engine must wait too.
+    /// The size of the backlog, in bytes, at which ``put(_:)`` blocks the engine to apply backpressure.
     static let bytesMax = 32 << 20
     private let state = Lock(State())
     private let room = DispatchSemaphore(value: 0)
 
-    /// The last index that was handed over.
+    /// The highest index that the engine has delivered.
     var last: UInt64 { state.withLock { $0.last } }
 
-    /// The bytes of the entries that wait.
+    /// The total size of the queued entries, in bytes.
     var bytes: Int { state.withLock { $0.bytes } }
 
-    /// Adds an entry; waits while too many bytes are not applied yet.
+    /// Adds an entry, blocking the calling thread while the queue is full.
     func put(_ entry: LogEntry) {
         while true {
             let isBlocked = state.withLock { state in
                 state.last = max(state.last, entry.index)
-                // After the end, each snapshot fails, so that the engine keeps the entry.
+                // Dropping the entry is safe: once the queue has ended, every snapshot fails, so the engine keeps it.
                 guard !state.isEnded else { return false }
                 guard state.bytes < Self.bytesMax else {
                     state.blocked += 1
@@ -72,9 +72,9 @@ final class ApplyQueue: Sendable {
         }
     }
 
-    /// Waits until everything that was handed over before is applied.
+    /// Waits until all entries delivered so far are applied, and then pauses the apply loop.
     ///
-    /// - Returns: A task to resume, before which nothing more is applied; nil if the replica has stopped.
+    /// - Returns: A continuation that restarts the apply loop when it is resumed; nil if the replica has stopped.
     func pause() async -> CheckedContinuation<Void, Never>? {
         await withCheckedContinuation { waiting in
             let isEnded = state.withLock { state in
@@ -95,7 +95,7 @@ final class ApplyQueue: Sendable {
         reader?.resume(returning: step)
     }
 
-    /// The next step; nil after the end.
+    /// Waits for the next step; returns nil once the queue has ended.
     func next() async -> Step? {
         await withTaskCancellationHandler {
             await withCheckedContinuation { reader in
@@ -112,7 +112,7 @@ final class ApplyQueue: Sendable {
         }
     }
 
-    /// Drops all entries, also later ones, and ends every wait.
+    /// Discards the queued entries and all future ones, and wakes every waiter.
     func end() {
         let before = state.withLock { state in
             let before = state

@@ -2,17 +2,18 @@ internal import Holdfast
 internal import ReplayFormat
 internal import ReplayStore
 
-// An engine with callbacks cannot refuse a command in its log because its proposer has stopped leading. So a leader's
-// commands have a session that can be recognized in the state, and the next leader ends it by an entry of the log. A command
-// of the earlier leader that arrives after this entry is not executed.
+// Fencing of deposed leaders. A callback-based engine cannot reject a command on the grounds that its proposer is no
+// longer the leader, so the state machine does. A leader proposes its commands in a session whose nonce comes from a
+// reserved range, and a new leader expires all earlier sessions of that kind through the log. A command from a deposed
+// leader that is ordered after that entry gets `sessionExpired` on every replica, and is not executed.
 
 extension SessionID {
-    /// The nonces for sessions of leaders; other sessions have smaller ones.
+    /// The nonces that are reserved for leaders' sessions; all other sessions have smaller ones.
     static let leaderNonces = (UInt64.max - UInt64(UInt32.max))...UInt64.max
 }
 
 extension Replica {
-    /// Ends the sessions of leaders before the one with this session.
+    /// Expires the sessions of all leaders that preceded the owner of `session`.
     func endLeaders(before session: SessionID) async throws(HoldfastError) {
         try await wait(for: .index(session.index))
         let open = try await stateMachine.leaderSessions()
@@ -22,7 +23,7 @@ extension Replica {
     private func end(_ session: SessionID) async throws(HoldfastError) {
         let id = ProposalID(session: session, sequence: 1)
         do throws(HoldfastError) {
-            // The claim to know all outcomes of the session makes every command in it too old, also this one.
+            // Raising the low-water mark to its maximum expires every command of the session, including this one.
             _ = try await send(CommandEnvelope.checkDigest, [], id, .max, nil)
         } catch {
             if error.code != .sessionExpired { throw error }
@@ -31,7 +32,7 @@ extension Replica {
 }
 
 extension FailoverStateMachine {
-    /// The sessions of leaders that no later leader has ended.
+    /// The leader sessions that no later leader has expired.
     fileprivate func leaderSessions() async throws(HoldfastError) -> [SessionID] {
         try await store.read { (view) throws(HoldfastError) in
             var sessions: [SessionID] = []
@@ -43,7 +44,7 @@ extension FailoverStateMachine {
         }
     }
 
-    /// The session in a row; nil if it is another row, or no open session of a leader.
+    /// Decodes a row as a leader's open session; returns nil for any other row.
     private static func leaderSession(_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> SessionID? {
         try format("A row of 'raft'") { () throws(FormatError) in
             guard case .session(let bytes) = try RaftRows.subject(key) else { return nil }

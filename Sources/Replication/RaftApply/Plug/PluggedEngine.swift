@@ -4,25 +4,26 @@ internal import Holdfast
 internal import Platform
 internal import ReplayStore
 
-/// The engine behind a plug: proposes commands to it, and has the entries that it hands over.
+/// Adapts the callback-based engine behind a ``RaftPlug`` to ``ConsensusEngine``.
 ///
-/// The members tell each other the rest in entries of the same log. These notes begin with a byte 0, and commands never do.
-/// They change no state, and are kept in memory only.
+/// The engine only has to order entries. Member reports, leadership claims and read barriers travel through the same
+/// log as control entries, called notes. A note begins with the byte 0, which no command does. Notes do not change the
+/// state machine, and their effects are kept in memory only.
 final class PluggedEngine: ConsensusEngine {
-    /// What the user has given to reach the engine.
+    /// The closures through which the application exposes its engine.
     struct Connection: Sendable {
         var isLeading: (@Sendable () -> Bool)?
         var readIndex: (@Sendable () async throws -> UInt64)?
         var propose: @Sendable ([UInt8]) async throws -> Void
     }
 
-    /// An entry that is not a command; later versions may have other ones.
+    /// A control entry; later versions may add other kinds, which this version ignores.
     private enum Note: Codable {
-        /// Says nothing: its index is that of a linearizable read. The number makes it different from all others.
+        /// A no-op whose index serves as the barrier for a linearizable read; the random number makes it unique.
         case read(UInt64)
         case report(MemberReport)
         case forget(String)
-        /// The process with this number claims the leadership, or keeps it.
+        /// The process with this ID claims the leadership, or renews its claim.
         case lead(UInt64)
     }
 
@@ -31,17 +32,17 @@ final class PluggedEngine: ConsensusEngine {
         var reports: [String: (report: MemberReport, at: Int64)] = [:]
         /// The process that has claimed the leadership last, and when this member learned of it.
         var leader: (process: UInt64, at: Int64)
-        /// The proposals of this process that the engine has not handed over yet, by the hashes of their bytes.
+        /// This process's proposals that the engine has not delivered yet, keyed by the hash of their bytes.
         var expected: [Hash128: AsyncStream<Answer>.Continuation] = [:]
-        /// When an entry was added for calls that wait.
+        /// When `hasten` last proposed a no-op.
         var hastenedAt: Int64 = 0
     }
 
     private typealias Answer = Result<UInt64, any Error>
 
-    /// After how long without a report a member counts as removed.
+    /// How long a member may go without reporting before it is considered removed.
     private static let goneMilliseconds: Int64 = 600_000
-    /// How many rounds of maintenance a claim to lead is valid; the leader renews it in each.
+    /// The number of maintenance rounds for which a leadership claim is valid; the leader renews it in every round.
     private static let claimRounds: Int64 = 5
 
     let handed = ApplyQueue()
@@ -55,7 +56,7 @@ final class PluggedEngine: ConsensusEngine {
 
     init(_ stateMachine: FailoverStateMachine, _ options: ReplicaOptions, _ source: any TimeSource) {
         (self.stateMachine, self.options, self.source) = (stateMachine, options, source)
-        // Another member may lead, and this one has not heard of it yet.
+        // Another member may already be the leader, so wait for one claim period before campaigning.
         state = Lock(State(leader: (0, source.elapsedMilliseconds)))
     }
 
@@ -69,12 +70,12 @@ final class PluggedEngine: ConsensusEngine {
     func propose(_ command: [UInt8], as id: ProposalID, while leadership: Leadership?) async throws(HoldfastError)
         -> UInt64
     {
-        // If another member leads and this one does not know yet, the command's session has ended in the log.
+        // This check may be stale. That is safe, because a new leader expires this command's session in the log.
         guard leadership == nil || leads else { throw Self.error(.notLeader, "another member leads") }
         return try await send(command)
     }
 
-    /// Tries again while the engine elects a leader: a read changes nothing.
+    /// Returns a read index, retrying while the engine elects a leader, which is safe because a read has no effects.
     func barrier() async throws(HoldfastError) -> UInt64 {
         let end = source.elapsedMilliseconds + options.proposalMilliseconds
         var wait = Backoff()
@@ -110,7 +111,7 @@ final class PluggedEngine: ConsensusEngine {
     @discardableResult
     private func send(_ note: Note) async throws(HoldfastError) -> UInt64 { try await send(Self.encode(note)) }
 
-    /// Proposes an entry, and returns its index once the engine has handed it over.
+    /// Proposes an entry, and returns its index once the engine has delivered it.
     private func send(_ entry: [UInt8]) async throws(HoldfastError) -> UInt64 {
         guard let connection = state.withLock({ $0.connection }) else {
             throw Self.error(.logUnavailable, "the plug is not connected to it, or was closed. Call 'connect'")
@@ -135,15 +136,15 @@ final class PluggedEngine: ConsensusEngine {
         return index
     }
 
-    /// Adds entries while the engine has not handed over one that is probably committed.
+    /// Proposes no-ops, with exponential backoff, while an entry that is probably committed has not been delivered.
     ///
-    /// Many engines tell followers only with their next message that an entry is committed, which can be a heartbeat
-    /// later. An entry is such a message.
+    /// Many engines piggyback the commit index on their next message, so a follower may learn of a commit a whole
+    /// heartbeat interval late. A new entry forces that message to be sent at once.
     private func hasten(_ connection: Connection, while isMissing: () -> Bool) async {
         var pause: Int64 = 5
         while (try? await source.sleep(milliseconds: pause)) != nil, isMissing() {
             let isDue = state.withLock { state in
-                // One entry is enough for all calls that wait.
+                // One no-op serves all waiting calls.
                 let now = source.elapsedMilliseconds
                 guard now - state.hastenedAt >= 5 else { return false }
                 state.hastenedAt = now
@@ -154,10 +155,10 @@ final class PluggedEngine: ConsensusEngine {
         }
     }
 
-    /// After how long without an answer a proposal counts as lost; then the caller proposes it again.
+    /// How long to wait for the engine before a proposal is considered lost, so that the caller retries it.
     private static let lostMilliseconds: Int64 = 2500
 
-    /// Waits for an answer of the engine, which may never come.
+    /// Waits for a response from the engine, with a timeout because the response may never arrive.
     private func answer(
         _ body: @escaping @Sendable (AsyncStream<Answer>.Continuation) async throws -> Void
     ) async throws(HoldfastError) -> UInt64 {
@@ -188,7 +189,7 @@ final class PluggedEngine: ConsensusEngine {
         HoldfastError(code: code, message: "The engine: \(what).")
     }
 
-    /// Tells the callers that have proposed these entries that they are in the log.
+    /// Resumes the callers that proposed these entries with the index of their entry.
     func answer(_ entries: [LogEntry]) {
         guard state.withLock({ !$0.expected.isEmpty }) else { return }
         for entry in entries {
@@ -201,7 +202,7 @@ final class PluggedEngine: ConsensusEngine {
 
     static func isNote(_ entry: LogEntry) -> Bool { entry.command.first == 0 }
 
-    /// Takes a note that the engine has handed over.
+    /// Processes a note that the engine has delivered.
     func take(_ entry: LogEntry) {
         guard let note = try? JSONDecoder().decode(Note.self, from: Data(entry.command.dropFirst())) else { return }
         let now = source.elapsedMilliseconds
@@ -227,9 +228,9 @@ final class PluggedEngine: ConsensusEngine {
         }
     }
 
-    // MARK: Leading
+    // MARK: Leadership
 
-    /// Whether this member leads, as far as it knows.
+    /// Whether this member believes that it is the leader.
     private var leads: Bool {
         if let isLeading = state.withLock({ $0.connection?.isLeading }) { return isLeading() }
         return state.withLock { $0.leader.process } == process && !isClaimOver
@@ -240,7 +241,7 @@ final class PluggedEngine: ConsensusEngine {
         return age > Self.claimRounds * options.maintenanceMilliseconds
     }
 
-    /// Claims the leadership, unless the engine itself decides who leads.
+    /// Claims the leadership through the log, unless the engine reports its own leader.
     private func claim() async {
         guard state.withLock({ $0.connection?.isLeading == nil }) else { return }
         // After a failed claim, the next round claims again.

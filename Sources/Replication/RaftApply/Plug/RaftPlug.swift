@@ -3,8 +3,7 @@ public import Holdfast
 internal import Platform
 public import ReplayStore
 
-/// Connects a replicated controller to a consensus engine that calls back: to apply an entry, to write a snapshot, and to
-/// restore one.
+/// Connects a replicated controller to a consensus engine that has apply, snapshot and restore callbacks.
 ///
 /// ```swift
 /// let plug = RaftPlug(stateMachine, options: ReplicaOptions(name: "n1"))
@@ -17,23 +16,25 @@ public import ReplayStore
 /// let controller = ReplicatedController(plug)
 /// ```
 ///
-/// The engine keeps the log, the snapshots and the members. It may call back from any thread, and before
+/// The engine manages the log, the snapshots and the membership. It may call back from any thread, even before
 /// ``connect(isLeading:readIndex:propose:)``. No callback waits for the engine.
 public final class RaftPlug: Sendable {
-    /// This member: its state machine, and whether it leads.
+    /// The local replica, which exposes the state machine and whether this member is the leader.
     public let replica: Replica
     private let engine: PluggedEngine
     private let running: Task<Void, Never>
-    /// Writes and restores snapshots, which keeps a thread busy for seconds.
+    /// The queue on which snapshots are written and restored, because that blocks a thread for seconds.
     private let files = DispatchQueue(label: "holdfast.plug.files")
 
     /// Starts a member over an open state machine.
     ///
     /// - Parameters:
     ///   - stateMachine: The open state machine, which ``close()`` closes.
-    ///   - options: The options of the member. Its name must be another one on each member, and the same after a restart:
-    ///     use the engine's own. The options for the log, for snapshots and for the executor have no effect.
-    ///   - whileLeading: Work that only one member may do, such as sending the queues to their regions; see ``Replica``.
+    ///   - options: The options of the member. Its name must be unique in the cluster and stable across restarts, so
+    ///     use the engine's own member name. The options for the log, for snapshots and for the executor have no
+    ///     effect.
+    ///   - whileLeading: Work that only one member may do, such as sending the queues to their regions; see
+    ///     ``Replica``.
     ///   - time: The clock for proposals.
     public init(
         _ stateMachine: FailoverStateMachine,
@@ -42,9 +43,9 @@ public final class RaftPlug: Sendable {
         time: any TimeSource = SystemTime()
     ) {
         let engine = PluggedEngine(stateMachine, options, time)
-        // A callback can block a thread that runs Swift's tasks, and wait there for entries. So a thread of the plug
-        // applies them.
-        // The user's own work must not hold it up.
+        // A callback may block a thread of Swift's cooperative pool until entries are applied. To avoid a deadlock, the
+        // plug applies them on its own queue. `whileLeading` runs on the global executor, so that it cannot stall that
+        // queue.
         let thread = DispatchQueue(label: "holdfast.plug")
         let work = whileLeading.map { work -> @Sendable (Replica) async throws -> Void in
             { replica in
@@ -59,16 +60,17 @@ public final class RaftPlug: Sendable {
         }
     }
 
-    /// Tells how to reach the engine; until then, every call of a controller waits.
+    /// Connects the plug to the engine; until then, all calls to a controller wait.
     ///
     /// - Parameters:
-    ///   - isLeading: Whether this member of the engine leads; must answer at once. Without it, the members choose a leader
-    ///     through the log, which takes an entry a second.
+    ///   - isLeading: Returns whether this member is the engine's leader; it must not block. Without it, the members
+    ///     elect a leader through the log, which costs log entries every second.
     ///   - readIndex: Returns the engine's read index: everything that was committed before the call is at or below it.
     ///     Without it, each linearizable read is an entry of the log.
-    ///   - propose: Proposes an entry, also on a member that does not lead; ``apply(_:at:)`` then gets the same bytes on
-    ///     every member. It may return before the entry is committed. If it throws, or if the entry gets lost, a command is
-    ///     proposed again for ``ReplicaOptions/proposalMilliseconds``. It is executed once, even if all copies arrive.
+    ///   - propose: Proposes an entry, and must work on followers too. ``apply(_:at:)`` must then receive the same
+    ///     bytes on every member. The closure may return before the entry is committed. If it throws, or if the entry
+    ///     is lost, the command is retried for up to ``ReplicaOptions/proposalMilliseconds``. Deduplication ensures
+    ///     that the command is executed only once, even if every copy is committed.
     public func connect(
         isLeading: (@Sendable () -> Bool)? = nil,
         readIndex: (@Sendable () async throws -> UInt64)? = nil,
@@ -77,19 +79,20 @@ public final class RaftPlug: Sendable {
         engine.connect(PluggedEngine.Connection(isLeading: isLeading, readIndex: readIndex, propose: propose))
     }
 
-    /// Takes a committed entry; has no effect if it was applied before.
+    /// Delivers a committed entry to the replica; an entry that was already applied has no effect.
     ///
-    /// The entries must come in order, and without those that are the engine's own, or with these as empty ones. The call
-    /// returns before the entry is applied, but waits for the disk while 32 MiB of entries are ahead. After a restart, the
-    /// engine must repeat everything after its last snapshot, or after the index in `stateMachine.applied`: the newest entries
-    /// were in memory only. If the member has stopped, the call does nothing, and each snapshot fails.
+    /// Deliver entries in log order. Either omit the engine's internal entries or pass them as empty entries. The call
+    /// returns before the entry is applied, but blocks while 32 MiB of entries are waiting to be applied. The newest
+    /// entries may be in memory only, so after a restart the engine must redeliver everything after its last snapshot,
+    /// or after the index in `stateMachine.applied`. If the member has stopped, the call does nothing, and every
+    /// snapshot fails.
     public func apply(_ entry: some Sequence<UInt8>, at index: UInt64) {
         engine.handed.put(LogEntry(index: index, command: Array(entry)))
     }
 
-    /// Returns when everything that was handed over is applied, and on the disk.
+    /// Blocks until every delivered entry has been applied and is durable.
     ///
-    /// Only engines that ask for it need this call, such as those that delete entries without a snapshot.
+    /// Only some engines need this call, such as those that truncate their log without taking a snapshot.
     ///
     /// - Throws: `HoldfastError`, with `ioFailed`, `closed`, or the reason why the member has stopped.
     public func sync() throws(HoldfastError) {
@@ -99,14 +102,15 @@ public final class RaftPlug: Sendable {
         }
     }
 
-    /// Writes the state into a file, while more entries are applied.
+    /// Writes a snapshot to a file, while further entries continue to be applied.
     ///
-    /// On return, the file has all entries that were handed over before the call, and is on the disk: the engine may delete
-    /// them. The call takes some seconds for a large state, so it must not hold up the engine's messages.
+    /// On return, the file is durable and includes every entry that was delivered before the call, so the engine may
+    /// delete those entries. The call blocks for several seconds if the state is large, so do not make it on a thread
+    /// that handles the engine's messages.
     ///
-    /// - Parameter path: The file, which is replaced in one step.
-    /// - Throws: `HoldfastError`, with the reason why the member has stopped, `closed`, `damaged`, `full` or `ioFailed`.
-    ///   Then the engine must keep its entries.
+    /// - Parameter path: The file to write, which is replaced atomically.
+    /// - Throws: `HoldfastError`, with the reason why the member has stopped, `closed`, `damaged`, `full` or
+    ///   `ioFailed`. Then the engine must keep its entries.
     public func snapshot(to path: String) throws(HoldfastError) {
         try wait { () async throws(HoldfastError) in
             try await self.pause().resume()
@@ -121,12 +125,12 @@ public final class RaftPlug: Sendable {
                 try FileSystem.rename(scratch, to: path)
                 try FileSystem.syncDirectory(FileSystem.parent(of: path))
             }
-            // The engine will not repeat these entries, and some are only in memory until now.
+            // The engine will not redeliver these entries, and some of them may still be in memory only.
             _ = try await stateMachine.sync()
         }
     }
 
-    /// Removes what a process has left that was killed while it wrote a snapshot.
+    /// Removes the temporary files of a process that was killed while writing a snapshot.
     private static func removeLeftovers(of scratch: String) throws(HoldfastError) {
         let parent = FileSystem.parent(of: scratch)
         guard let name = scratch.split(separator: "/").last else { return }
@@ -138,13 +142,14 @@ public final class RaftPlug: Sendable {
         }
     }
 
-    /// Replaces the state by a snapshot of any member; has no effect if the state is as new.
+    /// Installs a snapshot from any member; has no effect if the local state is at least as recent.
     ///
-    /// Entries that the snapshot has may come again.
+    /// The snapshot is verified, and then replaces the state atomically. The engine may redeliver entries that the
+    /// snapshot includes; they are skipped.
     ///
-    /// - Throws: `HoldfastError`, with `damaged` if the file is incomplete or changed, `logWentBack` if it belongs to another
-    ///   log, `needsSnapshot` if this member has written it from a wrong state, `formatTooNew`, `full`, `ioFailed`, `closed`,
-    ///   or the reason why the member has stopped. Then the state is as it was.
+    /// - Throws: `HoldfastError`, with `damaged` if the file is incomplete or modified, `logWentBack` if it belongs to
+    ///   another log, `needsSnapshot` if this member wrote it from a state that had diverged, `formatTooNew`, `full`,
+    ///   `ioFailed`, `closed`, or the reason why the member has stopped. The state is then unchanged.
     public func restore(from path: String) throws(HoldfastError) {
         try wait { () async throws(HoldfastError) in
             let pause = try await self.pause()
@@ -168,13 +173,13 @@ public final class RaftPlug: Sendable {
         }
     }
 
-    /// Copies a snapshot, so that members restore the copy even if their state is newer.
+    /// Makes a copy of a snapshot that members install even if their own state is newer.
     ///
-    /// Use it to go back to an older state on purpose: give the copy to the engine's own command that restores a snapshot on
-    /// all members. The engine must go on above the indices that it has used.
+    /// Use it for a deliberate rollback: pass the copy to the engine's own command for restoring a snapshot on all
+    /// members. The engine must continue with indices above those that it has already used.
     ///
     /// - Parameters:
-    ///   - path: A file of ``snapshot(to:)``.
+    ///   - path: A file that ``snapshot(to:)`` has written.
     ///   - copy: The file to write, which must not exist.
     /// - Throws: `HoldfastError`, with `damaged`, `alreadyExists`, `full` or `ioFailed`.
     public static func copyForRollback(_ path: String, to copy: String) throws(HoldfastError) {
@@ -189,7 +194,7 @@ public final class RaftPlug: Sendable {
         }
     }
 
-    /// Ends the work of this member, and closes the state machine; later callbacks do nothing, or fail.
+    /// Stops this member and closes the state machine; later callbacks do nothing or fail.
     public func close() async {
         running.cancel()
         await running.value
@@ -197,7 +202,7 @@ public final class RaftPlug: Sendable {
         await replica.stateMachine.close()
     }
 
-    /// Waits until everything that was handed over is applied; nothing more is applied until the result is resumed.
+    /// Waits until every delivered entry is applied, and pauses the apply loop until the result is resumed.
     private func pause() async throws(HoldfastError) -> CheckedContinuation<Void, Never> {
         if let pause = await engine.handed.pause() { return pause }
         throw replica.stateMachine.failure
@@ -217,7 +222,7 @@ public final class RaftPlug: Sendable {
 }
 
 extension ReplicatedController {
-    /// Creates a controller over an engine with callbacks.
+    /// Creates a controller on top of a callback-based engine.
     public convenience init(_ plug: RaftPlug, compressionLevel: Int = 1) {
         self.init(plug.replica, compressionLevel: compressionLevel)
     }

@@ -2,7 +2,7 @@ internal import Platform
 internal import ReplayFormat
 internal import ReplayStore
 
-// How a replica applies what an engine hands over.
+// The apply loop for a callback-based engine.
 
 extension Replica {
     /// Applies entries until the task is cancelled, or until an error stops the replica.
@@ -25,7 +25,7 @@ extension Replica {
 
     private func take(_ entries: [LogEntry], of engine: PluggedEngine) async throws(HoldfastError) {
         engine.answer(entries)
-        // An empty entry is one of the engine itself.
+        // Empty entries are internal to the engine.
         let commands = entries.filter { !$0.command.isEmpty && !PluggedEngine.isNote($0) }
         if let first = commands.first {
             if stateMachine.applied.index == 0 { engine.begin.withLock { $0 = first.index } }
@@ -36,7 +36,9 @@ extension Replica {
         if let last = entries.last { applied.reach(last.index) }
     }
 
-    /// Throws if this member began empty at `begin`, in the middle of the log: then there are older sessions.
+    /// Throws `needsSnapshot` if this member started empty in the middle of the log.
+    ///
+    /// A command whose session was opened before `begin` proves that the member has missed earlier entries.
     private func checkBegin(_ begin: UInt64, _ commands: [LogEntry]) throws(HoldfastError) {
         guard commands.contains(where: { (1..<begin).contains(CommandEnvelope.sessionIndex(of: $0.command)) }) else {
             return

@@ -4,17 +4,19 @@ private import Glibc
 internal import Platform
 internal import ReplayStore
 
-/// The file of a snapshot for an engine: the store's file, then the rest of this value as JSON, then its length in 8 bytes.
+/// The trailer of a snapshot file that a ``RaftPlug`` writes.
+///
+/// The file consists of the store's data file, this value as JSON, and the length of the JSON in 8 bytes.
 struct SnapshotFile: Codable {
     var manifest: SnapshotManifest
-    /// The name of the store from which it was written, in the directory of the manifest's member.
+    /// The name of the source store in the directory of the member that wrote the snapshot.
     var store: String
-    /// Whether it replaces also a newer state.
+    /// Whether the snapshot is installed even over a newer state.
     var isRollback = false
 
     private static let trailerBytesMax = 1 << 16
 
-    /// Makes a snapshot of the store's file at `path`, by adding this value to it.
+    /// Appends this trailer to the data file at `path`, and syncs the file.
     func append(to path: String) throws(HoldfastError) {
         guard let json = try? JSONEncoder().encode(self) else { preconditionFailure("a manifest cannot be encoded") }
         var bytes = Array(json)
@@ -26,7 +28,7 @@ struct SnapshotFile: Codable {
         }
     }
 
-    /// Reads the value from a snapshot.
+    /// Reads the trailer of a snapshot file.
     init(of path: String) throws(HoldfastError) {
         let json = try system { () throws(SystemError) -> [UInt8] in
             let file = try File(regular: path, O_RDONLY)

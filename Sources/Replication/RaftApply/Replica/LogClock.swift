@@ -4,7 +4,7 @@ internal import RegionFailover
 
 /// The clock for proposals: the log's time, plus the time that has passed here since the last applied entry.
 ///
-/// The wall clock can move it forward, but only as far as one command may move the log's time.
+/// If the wall clock is ahead, this clock follows it, but by no more than one command may advance the log's time.
 final class LogClock: Sendable {
     let source: any TimeSource
     private let last: Lock<(time: Timestamp, elapsed: Int64)>

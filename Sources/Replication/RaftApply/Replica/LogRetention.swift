@@ -1,8 +1,9 @@
 /// Decides when the leader publishes a snapshot, and how far it trims the log.
 ///
-/// A snapshot copies the whole store. At a fixed interval, the work would grow with the square of a backlog, so the
-/// interval is at least the size of the last snapshot. But the log cannot keep that many bytes for a large store. Then
-/// the leader trims entries that two members have on disk without a snapshot, and publishes one when a member asks.
+/// A snapshot copies the whole store, so with a fixed interval the total work would be quadratic in the size of a
+/// backlog. The interval, measured in bytes of log growth, is therefore at least the size of the last snapshot. For a
+/// large store, the log cannot retain that much. The leader then trims the entries that are durable on two members
+/// without taking a snapshot, and publishes one on demand.
 struct LogRetention: Sendable {
     let options: ReplicaOptions
     let members: [MemberReport]
@@ -10,24 +11,25 @@ struct LogRetention: Sendable {
     /// The newest published snapshot.
     var snapshot: SnapshotManifest?
 
-    /// The most bytes that the log keeps because of ``ReplicaOptions/logRetainedEntries``.
+    /// The cap on the bytes that the log retains because of ``ReplicaOptions/logRetainedEntries``.
     private static let retainedEntriesBytesMax: UInt64 = 64 << 20
     /// A snapshot below this size costs too little to matter.
     private static let smallBytes: UInt64 = 1 << 20
 
     var snapshotIndex: UInt64 { snapshot?.index ?? 0 }
 
-    /// The most bytes that the log keeps after the newest snapshot.
+    /// The maximum number of bytes that the log retains after the newest snapshot.
     private var logBytesMax: UInt64 {
         min(options.snapshotEveryBytes, .max / 2) + min(options.logRetainedBytes, .max / 2)
     }
 
-    /// The last index whose effects survive the loss of one disk without the log.
+    /// The last index that is in a snapshot or durable on two members, and so survives the loss of a disk without the
+    /// log.
     private var redundantIndex: UInt64 {
         max(snapshotIndex, members.map(\.syncedIndex).sorted(by: >).dropFirst().first ?? 0)
     }
 
-    /// `liveBytes`: The size that a new snapshot would have.
+    /// Whether to publish a snapshot now, given that it would have a size of `liveBytes`.
     func isSnapshotDue(_ growth: LogGrowth, liveBytes: UInt64) -> Bool {
         let published = snapshot?.bytes ?? 0
         // A backlog has drained, and only a newer snapshot frees the space of the old one.
@@ -38,7 +40,7 @@ struct LogRetention: Sendable {
         return growth.bytes(after: redundantIndex) > logBytesMax
     }
 
-    /// The index up to which the log should be trimmed now; nil if nothing can go.
+    /// The index through which the log should be trimmed now; nil if nothing can be trimmed.
     func trimIndex(_ growth: LogGrowth) -> UInt64? {
         guard var through = members.map(\.syncedIndex).min() else { return nil }
         if hasTransport {

@@ -2,7 +2,7 @@ internal import Holdfast
 internal import Platform
 internal import ReplayStore
 
-/// The proposals of this process that are under way: limits their number, and delivers their outcomes.
+/// Tracks this process's in-flight proposals, limits their number and size, and delivers their outcomes.
 final class ProposalTable: Sendable {
     /// How the wait for a proposal ended.
     enum Answer: Sendable {
@@ -29,9 +29,9 @@ final class ProposalTable: Sendable {
         var entries = 0
         var bytes = 0
         var next: UInt64 = 0
-        /// Whether a task ends the waits whose time is up.
+        /// Whether the task that times out overdue waits is running.
         var isTimed = false
-        /// The answer to all waits after the replica has stopped.
+        /// The result of every wait once the replica has stopped.
         var ending: Answer?
     }
 
@@ -63,7 +63,7 @@ final class ProposalTable: Sendable {
         }
     }
 
-    /// From now on, keeps the outcome of this proposal until `wait(for:)` asks for it.
+    /// Registers a proposal, so that its outcome is buffered if it arrives before `wait(for:)` is called.
     func expect(_ id: ProposalID) { state.withLock { _ = $0.expected.insert(id) } }
 
     /// Whether the outcome has arrived, so that `wait(for:)` returns at once.
@@ -135,7 +135,7 @@ final class ProposalTable: Sendable {
         }
     }
 
-    /// Ends the waits whose time is up, until no task waits.
+    /// Starts a task that times out overdue waits, and that exits when there are no more waiters.
     ///
     /// One task does this for all waits: a timer for each would cost more than the rest of a proposal.
     private func endOverdueWaits(_ source: any TimeSource) {

@@ -1,10 +1,11 @@
 internal import Holdfast
 internal import RegionFailover
 
-/// Decides when this member reports to the log how long the regions have been silent.
+/// The failure detector's reporting policy: decides when this member proposes how long each region has been silent.
 ///
-/// Silence counts only while members can report to the log. After a gap, for example because etcd or this machine
-/// stalled, the silence of every region starts again from zero.
+/// Silence counts only while members can report to the log. After a gap in the reports, for example because etcd or
+/// this machine stalled, every region's silence restarts from zero. An outage of the log therefore does not make
+/// healthy regions suspect.
 struct RegionWatch {
     /// When a member last reported to the log, as of the last call of `look`.
     private var toldAt: Timestamp?
@@ -13,14 +14,14 @@ struct RegionWatch {
 
     /// Returns the silences that are due to be reported to the log.
     ///
-    /// The report names all regions. If it reaches the log late, a region that it omits would gain the delay as
-    /// silence.
+    /// A report always covers all regions. Otherwise, if it reached the log late, the delay would count as silence for
+    /// the regions that it omits.
     ///
     /// - Parameters:
     ///   - machine: The state of the deployment, as far as this member has applied the log.
     ///   - heard: How long ago this member last heard from each region, in milliseconds.
     ///   - now: The log's time.
-    ///   - isLeading: Whether this member leads. Only the leader's report can make a region suspect.
+    ///   - isLeading: Whether this member is the leader. Only the leader's report can make a region suspect.
     /// - Returns: The silences to propose; nil if no report is due.
     mutating func look(
         _ machine: FailoverMachine,
@@ -42,8 +43,8 @@ struct RegionWatch {
             isDue = isDue || isNews && known >= suspectAfter / 4
             let isLive = status.state == .healthy || status.state == .recovering
             isDue = isDue || isLeading && isLive && silence >= suspectAfter
-            // Without news, report more silence than is known, which changes nothing. Otherwise, each report's delay on
-            // the way to the log would shorten the silence.
+            // Without a newer heartbeat, overstate the silence, which has no effect on the state. An exact value would
+            // be stale when it reached the log, and each report would shorten the silence by its own latency.
             let told = isNews ? silence : silence + suspectAfter / 8
             return FailoverCommand.RegionSilence(
                 status.region,

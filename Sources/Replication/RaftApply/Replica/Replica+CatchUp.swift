@@ -4,20 +4,19 @@ internal import Platform
 internal import ReplayStore
 private import StoreTools
 
-// A replica that is far behind the log takes a snapshot. It proposes nothing until it has caught up.
+// A replica that is far behind the log installs a snapshot. It proposes nothing until it has caught up.
 
 extension Replica {
     /// Whether this replica has applied everything that was in the log when the replica connected to it.
     var isUpToDate: Bool { missingSnapshot == nil && end.withLock { $0 } != nil && catchingUpTo == nil }
 
-    /// If a replica is more indices behind than this, it takes a snapshot; both ways take some seconds at this
-    /// distance.
+    /// The lag, in log indices, above which a snapshot is preferred to replay; at this lag, both take a few seconds.
     private static let readEntriesMax: UInt64 = 1 << 16
 
-    /// Takes the newest snapshot if this replica is empty, or far behind it.
+    /// Installs the newest snapshot if this replica is empty or far behind it.
     ///
-    /// If the snapshot cannot be fetched, the replica reads the log. If the log has deleted the entries, the replica
-    /// needs a snapshot after all.
+    /// This is only an optimisation: if the snapshot cannot be fetched, the replica falls back to replaying the log. If
+    /// the log has been trimmed too far for that, `takeSnapshot` runs next.
     func catchUpBySnapshot(
         _ log: any ReplicatedLog,
         _ transport: any SnapshotTransport
@@ -37,7 +36,7 @@ extension Replica {
         }
     }
 
-    /// Takes the newest snapshot, because the log has deleted the next entries.
+    /// Installs the newest snapshot, because the entries that this replica needs next have been trimmed.
     func takeSnapshot(
         beyond index: UInt64,
         _ log: any ReplicatedLog,
@@ -61,7 +60,10 @@ extension Replica {
         }
     }
 
-    /// Fetches a snapshot, and replaces the state with it.
+    /// Fetches a snapshot and installs it.
+    ///
+    /// The download holds no lock. The installation holds `storeChanges`, so that it cannot overlap with applying
+    /// entries or with a compaction.
     private func take(
         _ newest: SnapshotManifest?,
         beyond index: UInt64,
@@ -96,17 +98,16 @@ extension Replica {
         hasNewState()
     }
 
-    /// Tells the callers that the state has advanced without delivering outcomes, as by a snapshot.
+    /// Wakes the waiting callers after the state has advanced without delivering outcomes, as it does with a snapshot.
     func hasNewState() {
         clock.applied(stateMachine.time)
-        // Callers may wait for commands that the snapshot includes. They propose them again and get the stored
-        // outcomes.
+        // The snapshot may include commands that callers are waiting for. They retry, and deduplication returns the
+        // cached outcomes.
         proposals.askAgain()
         applied.reach(stateMachine.applied.index)
     }
 
-    /// Waits until this replica has caught up with the log: before that, it would learn the outcome of a proposal too
-    /// late.
+    /// Waits until this replica has caught up, because a lagging replica would learn a proposal's outcome too late.
     func waitForPresent(since started: Int64) async throws(HoldfastError) {
         guard let end = catchingUpTo else { return }
         let left = max(1, options.proposalMilliseconds - (clock.source.elapsedMilliseconds - started))

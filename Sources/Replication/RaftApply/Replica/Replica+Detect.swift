@@ -6,11 +6,10 @@ internal import ReplayFormat
 internal import ReplayStore
 
 extension Replica {
-    /// Records a heartbeat of a region; returns true if it changes the region's state, and must be proposed as a
-    /// command.
+    /// Records a region's heartbeat; returns true if it changes the region's state and must therefore be proposed.
     ///
-    /// All other heartbeats are reported to the log together, by ``watchRegions()``. If this replica has not reached
-    /// the log for a while, it cannot report them. Then it refuses heartbeats, so that the region sends them to another
+    /// All other heartbeats are reported to the log in batches by ``watchRegions()``. A replica that has not reached
+    /// the log for a while cannot report them, so it refuses heartbeats, and the region can send them to another
     /// replica.
     func hear(_ region: RegionID) throws(HoldfastError) -> Bool {
         guard let machine = stateMachine.machine else { throw .noDeployment }
@@ -41,8 +40,8 @@ extension Replica {
 
     /// Reports to the log how long the regions have been silent, until the task is cancelled.
     ///
-    /// Every member reports which regions it has heard from. Only the leading member makes a region suspect, and
-    /// replaces a suspect primary.
+    /// Every member reports the heartbeats that it has received. Only the leader marks a region as suspect, and fails
+    /// over from a suspect primary.
     func watchRegions() async {
         let session = ReplicaSession(self)
         var watch = RegionWatch()
@@ -62,7 +61,7 @@ extension Replica {
         }
     }
 
-    /// Tells the replays about heartbeats that other members have received: a region that is back gets its queue.
+    /// Wakes the replay of each region whose heartbeat reached another member, so that delivery resumes promptly.
     private func wakeReplays(_ seen: inout [RegionID: Timestamp]) {
         for status in stateMachine.machine?.statuses ?? [] {
             guard let before = seen.updateValue(status.lastSeen, forKey: status.region), before < status.lastSeen else {
@@ -88,7 +87,7 @@ extension Replica {
         try await endOverdueClosing(session)
     }
 
-    /// Ends a closing that nobody drives.
+    /// Completes or aborts a change of primary whose initiator has gone away.
     func endOverdueClosing(_ session: ReplicaSession) async throws(HoldfastError) {
         guard let machine = stateMachine.machine, let step = leases.overdueStep(machine, now: clock.now.time) else {
             return
@@ -104,7 +103,7 @@ extension Replica {
         guard let machine = stateMachine.machine, machine.configuration.automaticFailover,
             let primary = try? machine.status(of: machine.actingPrimary), primary.state == .suspect
         else { return }
-        // Try the command on a copy first, because each refused command would be an entry of the log.
+        // Do a dry run on a copy first, because even a refused command would add an entry to the log.
         var trial = machine
         if machine.leases.needsClosing {
             guard (try? trial.closeForFailover(of: primary.region, .automaticFailover, now: stateMachine.time)) != nil

@@ -5,7 +5,7 @@ internal import RegionFailover
 internal import ReplayStore
 
 extension Replica {
-    /// What the maintenance remembers from one round to the next.
+    /// The state that is carried from one maintenance round to the next.
     private struct Rounds {
         var number = 0
         /// The highest applied log index that has been synced to disk.
@@ -14,7 +14,7 @@ extension Replica {
         let fullDisk = LogThrottle()
     }
 
-    /// A member limits appends until it has sent no report for this time, or for three rounds if that is longer.
+    /// How long a silent member's disk space still limits appends; three rounds apply instead if they are longer.
     private static let silenceMilliseconds: Int64 = 10_000
     /// Old snapshots are deleted only in every fifth round, which saves reads of the log.
     private static let roundsPerDiscard = 5
@@ -53,7 +53,7 @@ extension Replica {
         }
         let pages = try await stateMachine.store.pageBytes()
         let space = space(liveBytes: pages.live)
-        // The log or the engine may be unreachable for long, and a compaction needs neither.
+        // Compact before reporting: the engine may be unreachable for a long time, and compaction does not need it.
         if case .log = source,
             rounds.compaction.isDue(liveBytes: pages.live, freePageBytes: pages.free, diskFreeBytes: space?.freeBytes)
         {
@@ -93,7 +93,7 @@ extension Replica {
         reportedAt.withLock { $0 = clock.source.elapsedMilliseconds }
     }
 
-    /// Throws `digestMismatch` if a majority of the members has another state, or if no state can have a majority.
+    /// Detects divergence, and throws `digestMismatch` if this replica's digest cannot be that of a majority.
     ///
     /// Members that have not reached the digest's index yet have no vote.
     private func compareDigests(_ own: [UInt64: String], _ members: [MemberReport]) throws(HoldfastError) {
@@ -120,13 +120,14 @@ extension Replica {
         }
     }
 
-    // MARK: Leading
+    // MARK: Leadership
 
-    /// Campaigns for the leadership, and does the leader's work while this member leads, until the task is cancelled.
+    /// Campaigns for the leadership and does the leader's work whenever elected, until the task is cancelled.
     func lead() async -> HoldfastError? {
         var wait = Backoff()
         while !Task.isCancelled {
-            // An engine with callbacks does not say how far its log reaches, but this read covers all of it.
+            // A callback-based engine does not expose its last index, but a linearizable read proves that this replica
+            // has caught up.
             if case .callbacks = source, !isUpToDate, (try? await self.wait(for: .linearizable)) != nil {
                 end.withLock { $0 = 0 }
             }
@@ -141,7 +142,8 @@ extension Replica {
                     try await session.takeOver()
                     self.begin(session)
                     defer { self.endLeadership() }
-                    // A compaction may have begun during the campaign. One that begins from here on sees the leadership.
+                    // Check again, because a compaction may have begun during the campaign. Any later compaction sees
+                    // that this member is the leader, and waits.
                     try self.checkFitToLead()
                     try await withThrowingTaskGroup { group in
                         group.addTask { try await self.lookAfter(session) }

@@ -4,19 +4,21 @@ internal import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
 
-/// A session of this process: numbers its commands, and tracks which outcomes are known.
+/// The client side of session deduplication, which numbers this process's commands and tracks those in flight.
 ///
-/// The session is opened at the first command, and again if the replicas have deleted it.
+/// Every retry of a command reuses its sequence number, so that `SessionTable` executes it at most once. Every command
+/// also carries the lowest sequence number still in flight, below which the replicas delete their cached outcomes. The
+/// session is opened by the first command, and a new one is opened if the replicas have evicted it.
 ///
-/// Some engines cannot check in their log whether a member still leads. There, each leader ends the sessions of earlier
-/// leaders, and they stay ended: see ``takeOver()``.
+/// Some engines cannot make a proposal conditional on leadership. With those, each leader fences its predecessors by
+/// expiring their sessions, which are never reopened: see ``takeOver()``.
 package final class ReplicaSession: Sendable {
     private struct State: Sendable {
         var session: SessionID?
-        /// Whether the next leader has ended the session.
+        /// Whether a later leader has expired the session.
         var isOver = false
         var next: UInt64 = 1
-        /// Sequences without a known outcome.
+        /// The sequence numbers of the commands in flight.
         var open: Set<UInt64> = []
 
         var respondedBelow: UInt64 { open.min() ?? next }
@@ -26,7 +28,7 @@ package final class ReplicaSession: Sendable {
     /// If given, the commands are proposed only while this leadership is held.
     private let leadership: Leadership?
     private let state = Lock(State())
-    /// One task at a time opens a session.
+    /// Ensures that only one task at a time opens a session.
     private let opening = AsyncSemaphore(1)
 
     package init(_ replica: Replica, while leadership: Leadership? = nil) {
@@ -34,16 +36,16 @@ package final class ReplicaSession: Sendable {
         self.leadership = leadership
     }
 
-    /// Whether a later leader has ended this session, so that it executes nothing more.
+    /// Whether a later leader has expired this session, so that none of its commands can be executed any more.
     var isOver: Bool { state.withLock { $0.isOver } }
 
-    /// Whether the next leader ends this session.
+    /// Whether this is a leader's session that the next leader will expire.
     private var endsWithLead: Bool {
         guard leadership != nil, case .callbacks = replica.source else { return false }
         return true
     }
 
-    /// Ends the sessions of earlier leaders, so that none of their commands is executed any more.
+    /// Fences earlier leaders by expiring their sessions.
     ///
     /// Does nothing if the engine checks the leadership itself.
     func takeOver() async throws(HoldfastError) {
@@ -90,7 +92,8 @@ package final class ReplicaSession: Sendable {
             return (sequence, state.respondedBelow)
         }
         defer {
-            // Also if the call gave up: the next commands tell the replicas not to execute this one any more.
+            // Release the sequence number even if the call gave up. Once the low-water mark passes it, the replicas
+            // will not execute a delayed copy of the command.
             state.withLock { state in if state.session == session { state.open.remove(sequence) } }
         }
         do throws(HoldfastError) {
@@ -208,7 +211,7 @@ extension Replica {
         }
     }
 
-    /// The most bytes of a command with all its parts: an append of 64 MiB, and its overhead.
+    /// The maximum size of a command across all its parts, which allows for an append of 64 MiB plus overhead.
     private static let payloadBytesMax = 80 << 20
 
     private static func unknown(_ id: ProposalID, _ why: String) -> HoldfastError {
@@ -251,7 +254,7 @@ extension Replica {
             )
             index = try await engine.propose(envelope.encoded(), as: envelope.id, while: leadership)
         }
-        // If the replica got the command with a snapshot, only the state has its outcome.
+        // If the command arrived as part of a snapshot, its outcome is available only from the session table.
         if stateMachine.applied.index >= index, !proposals.hasOutcome(of: last) {
             let stored: ProposalOutcome?
             do throws(HoldfastError) { stored = try await stateMachine.outcome(of: last, at: index) } catch {
@@ -263,7 +266,8 @@ extension Replica {
         case .outcome(let outcome): return (try read(outcome, of: id), index)
         case .again: throw Self.unknown(id, "this replica has taken a snapshot meanwhile, or waits for disk space.")
         case .ended(let failure):
-            // The command is in the log, so the other replicas execute it. The failure's own message may deny that.
+            // The command is in the log, so the other replicas will execute it. Do not reuse the failure's message,
+            // which may say that nothing was changed.
             var unknown = Self.unknown(id, "this replica has \(failure.map { "stopped (\($0.code))" } ?? "ended").")
             unknown.cause = failure?.code
             throw unknown

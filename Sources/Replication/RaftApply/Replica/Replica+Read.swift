@@ -3,7 +3,7 @@ public import ReplayStore
 
 /// How recent the data of a read must be.
 public enum ReadConsistency: Sendable, Hashable {
-    /// What this replica has applied so far.
+    /// Whatever this replica has applied so far, which may be stale.
     case local
     /// At least everything up to an index, such as the index of a write.
     case index(UInt64)
@@ -15,7 +15,8 @@ extension Replica {
     /// Waits until a read of this replica is as recent as requested.
     ///
     /// - Returns: An index that this replica has applied.
-    /// - Throws: `HoldfastError`, with `logUnavailable`, `cancelled`, `full`, or the reason why the replica has stopped.
+    /// - Throws: `HoldfastError`, with `logUnavailable`, `cancelled`, `full`, or the reason why the replica has
+    ///   stopped.
     @discardableResult
     public func wait(for consistency: ReadConsistency) async throws(HoldfastError) -> UInt64 {
         let index: UInt64

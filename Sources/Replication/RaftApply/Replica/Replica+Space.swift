@@ -4,7 +4,7 @@ internal import Platform
 internal import RegionFailover
 package import ReplayStore
 
-// How a replica keeps space on its disk, waits if there is none, and returns the space of a drained backlog.
+// Disk space management: admission control, waiting on a full disk, and compaction after a backlog has drained.
 
 extension Replica {
     /// The space on this replica's disk; nil if its file system does not report any.
@@ -37,9 +37,10 @@ extension Replica {
         return bytes
     }
 
-    /// Throws unless a copy of the store fits on the disk; a failed attempt would take the space for acknowledgements.
+    /// Throws unless a copy of the store fits on the disk.
     ///
-    /// `isCompaction`: Whether the copy replaces the store, so that it may use that space for a moment.
+    /// A copy that failed part-way would use up the space that is reserved for acknowledgements. With `isCompaction`,
+    /// the copy replaces the store, so it may use that reserve briefly.
     package func checkRoomForSnapshot(isCompaction: Bool = false) async throws(HoldfastError) {
         let live = try await stateMachine.store.pageBytes().live
         guard let space = space(liveBytes: live) else { return }
@@ -85,7 +86,8 @@ extension Replica {
 
     /// Replaces the store with a compact copy.
     ///
-    /// The leader's replays hold on to their store, so a leader first gives up the leadership, and compacts in a later round.
+    /// The leader's replay tasks keep a reference to the store, so a leader first steps down, and compacts in a later
+    /// round.
     func compact(_ trigger: inout CompactionTrigger) async {
         let old: ReplayStore
         do {
@@ -109,22 +111,22 @@ extension Replica {
 
 /// Decides when a replica's data file has enough free pages to be worth a compaction.
 struct CompactionTrigger: Sendable {
-    /// The replica applies nothing while it copies its store, so that must take only a moment.
+    /// The largest store that is compacted; the replica applies nothing during the copy, so it must be brief.
     private static let liveBytesMax: UInt64 = 64 << 20
-    /// A backlog that comes back soon would need the pages again.
+    /// The rounds for which the file must stay sparse, since a backlog that returns soon would reuse the free pages.
     private static let roundsMin = 10
 
     private var rounds = 0
 
     /// Call this once in each round of maintenance.
     mutating func isDue(liveBytes: UInt64, freePageBytes: UInt64, diskFreeBytes: UInt64?) -> Bool {
-        // On a small or full disk, fewer bytes matter.
+        // The threshold is lower on a small or nearly full disk.
         let worthwhile = min(64 << 20, max(2 << 20, (diskFreeBytes ?? .max) / 8))
         let isSparse = liveBytes <= Self.liveBytesMax && freePageBytes >= max(worthwhile, 3 * liveBytes)
         rounds = isSparse || rounds < 0 ? rounds + 1 : 0
         return rounds >= Self.roundsMin
     }
 
-    /// Waits longer after a failure, because each attempt can cost the leadership.
+    /// Backs off after a failure, because each attempt can make the leader step down.
     mutating func postpone() { rounds = -30 * Self.roundsMin }
 }

@@ -7,7 +7,7 @@ package import ReplayStore
 // The leader publishes snapshots and trims the log; ``LogRetention`` decides when.
 
 extension Replica {
-    /// Publishes a snapshot and trims the log, where that is due.
+    /// Publishes a snapshot and trims the log, if either is due.
     func maintain(
         _ log: any ReplicatedLog,
         _ transport: (any SnapshotTransport)?,
@@ -34,7 +34,7 @@ extension Replica {
 
     /// Publishes a snapshot, and returns whether it did.
     ///
-    /// After a full disk, this member goes on leading, because its deliveries are what frees the space.
+    /// A full disk does not make the leader step down, because its deliveries are what frees the space.
     private func attemptSnapshot(
         after published: UInt64,
         _ transport: any SnapshotTransport,
@@ -43,7 +43,7 @@ extension Replica {
     ) async throws(HoldfastError) -> Bool {
         let now = clock.source.elapsedMilliseconds
         guard retry.isDue(at: now) else { return false }
-        // Only a snapshot with a higher index replaces the published one. In a quiet log, this entry raises the index.
+        // Only a snapshot with a higher index replaces the published one, so advance an idle log by one entry.
         if published == stateMachine.applied.index { _ = try await session.checkDigest() }
         do throws(HoldfastError) {
             try await publishSnapshot(through: transport)
@@ -79,7 +79,7 @@ extension Replica {
 
     /// Trims the log if a trim is due, and records a failure.
     ///
-    /// A failure only makes the log grow. So this member goes on leading, and tries again after 10 s.
+    /// A failed trim only lets the log grow, so this member remains the leader and retries after 10 s.
     private func trimWhereDue(_ log: any ReplicatedLog, _ retention: LogRetention) async throws(HoldfastError) {
         let now = clock.source.elapsedMilliseconds
         guard trimming.withLock({ $0.isDue(at: now) }) else { return }
@@ -122,10 +122,10 @@ struct SnapshotAttempts {
     /// The snapshot that a member could not get, and for how many rounds.
     private var missed: (index: UInt64, rounds: Int)?
 
-    /// After how many rounds another snapshot is made; before that, the cause may be a short failure of the network.
+    /// The rounds to wait before publishing a replacement, in case the fetch failed because of a brief network fault.
     private static let roundsMax = 10
 
-    /// Whether a member needs a snapshot, and cannot use the newest one: it can be lost with its disk, or too old.
+    /// Whether to publish a new snapshot for a member that cannot use the newest one, which may be lost or too old.
     mutating func isMissed(_ retention: LogRetention, applied: UInt64, trimmed: UInt64) -> Bool {
         guard let index = retention.members.compactMap(\.missingSnapshot).max(), index <= applied,
             index == retention.snapshotIndex

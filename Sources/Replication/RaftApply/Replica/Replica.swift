@@ -7,15 +7,15 @@ internal import ReplayStore
 
 /// The options of a replica.
 public struct ReplicaOptions: Sendable {
-    /// Its name among the members, the same after a restart: 1 to 63 of `A-Z a-z 0-9 . _ -`.
+    /// The member's name, which must be stable across restarts: 1 to 63 characters from `A-Z a-z 0-9 . _ -`.
     public var name: String
     /// How long a call waits for the outcome of a proposal; 10 s by default.
     public var proposalMilliseconds: Int64 = 10_000
-    /// The most proposals of this process under way at once; 512 by default.
+    /// The maximum number of proposals that this process has in flight; 512 by default.
     ///
     /// Further calls throw `overloaded`.
     public var windowEntriesMax = 512
-    /// The most bytes of the proposals under way; 64 MiB by default.
+    /// The maximum total size of the proposals in flight, in bytes; 64 MiB by default.
     public var windowBytesMax = 64 << 20
     /// How often the replica syncs, reports to the other members, and compares digests; 1 s by default.
     public var maintenanceMilliseconds: Int64 = 1000
@@ -29,15 +29,14 @@ public struct ReplicaOptions: Sendable {
     ///
     /// A member that is further behind must take a snapshot, so that the log can be trimmed.
     public var logRetainedBytes: UInt64 = 256 << 20
-    /// How many applied entries are kept in the log at least, for members that were away for a moment; 4,096 by
-    /// default.
+    /// The minimum number of applied entries that the log retains for briefly absent members; 4,096 by default.
     ///
     /// The log keeps fewer entries if their total size would exceed 64 MiB.
     public var logRetainedEntries: UInt64 = 4096
     /// The executor of the tasks that apply entries; nil, the default, for the global one.
     ///
-    /// An append is fastest if this is the event loop on which the log and the callers work: then it changes no thread.
-    /// Applying an entry keeps the loop busy for some milliseconds at most.
+    /// Appends are fastest if this is the event loop that the log and the callers use, because that avoids thread
+    /// switches. Applying an entry occupies the loop for a few milliseconds at most.
     public var executor: (any TaskExecutor)?
     /// The logger of the replica.
     public var logger = Logger(label: "holdfast.replica")
@@ -48,14 +47,14 @@ public struct ReplicaOptions: Sendable {
 
 /// One member of a replicated controller: applies the log to its state machine, and proposes commands.
 ///
-/// Nothing is applied, and no proposal ends, unless ``run()`` is running. Every replica can propose commands. One
-/// replica at a time leads: it trims the log, publishes snapshots, and makes silent regions suspect.
+/// Entries are applied, and proposals complete, only while ``run()`` is running. Every replica can propose commands.
+/// One replica at a time is the leader, which trims the log, publishes snapshots and marks silent regions as suspect.
 public final class Replica: Sendable {
     /// Where the entries come from.
     enum Source: Sendable {
         /// The replica reads them from a log, and fetches snapshots if it has a transport.
         case log(any ReplicatedLog, (any SnapshotTransport)?)
-        /// The engine hands them over, and takes care of the log and of the snapshots.
+        /// The engine delivers them through callbacks, and manages the log and the snapshots itself.
         case callbacks(PluggedEngine)
     }
 
@@ -67,7 +66,7 @@ public final class Replica: Sendable {
     /// The former name of ``stateMachine``.
     @available(*, deprecated, renamed: "stateMachine")
     public var machine: FailoverStateMachine { stateMachine }
-    /// How it runs.
+    /// The options with which the replica was created.
     public let options: ReplicaOptions
     let clock: LogClock
     let applied: AppliedSignal
@@ -81,7 +80,7 @@ public final class Replica: Sendable {
     let trimming = Lock(RetryState())
     let admission = Lock(SpaceAdmission())
     let waitsForSpace = Lock(false)
-    /// Whether a compaction is due or running, during which this member must not lead.
+    /// Whether a compaction is due or running, during which this member must not be the leader.
     let wantsCompaction = Lock(false)
     /// Held while entries are applied, and while another store replaces the current one.
     let storeChanges = AsyncSemaphore(1)
@@ -95,28 +94,29 @@ public final class Replica: Sendable {
     /// The last index of the log when this replica connected to it; nil before that.
     let end = Lock<UInt64?>(nil)
 
-    /// The index of the newest snapshot if this replica needs it and cannot get it; 0 if none was published.
+    /// Set if this replica needs a snapshot and cannot get one: the newest snapshot's index, or 0 if none is published.
     ///
-    /// Until it gets a snapshot, the replica applies nothing and does not lead. Its reports make the leading member
-    /// publish another snapshot.
+    /// Until it gets a snapshot, the replica applies nothing and cannot be the leader. Its reports prompt the leader to
+    /// publish a new snapshot.
     public var missingSnapshot: UInt64? { missing.withLock { $0 } }
 
     /// The index up to which this replica must still catch up with the log; nil once it has.
     ///
-    /// Until then, it answers late or from an old state: send requests to another replica. The replica of a ``RaftPlug``
-    /// does not know the index, and always gives nil: there, a linearizable read ends once it has caught up.
+    /// Until then, its responses are slow or stale, so send requests to another replica. The replica of a ``RaftPlug``
+    /// does not know the index, and always returns nil. To wait for such a replica to catch up, make a linearizable
+    /// read.
     public var catchingUpTo: UInt64? {
         guard let last = end.withLock({ $0 }), last > stateMachine.applied.index else { return nil }
         return last
     }
 
-    /// Whether this replica leads, as far as it knows.
+    /// Whether this replica believes that it is the leader.
     public var isLeading: Bool { leaderSession != nil }
 
-    /// The session for the leader's commands, while this member leads.
+    /// The session for the leader's commands; nil unless this member is the leader.
     var leaderSession: ReplicaSession? { leading.withLock { $0 } }
 
-    /// How often this replica has replaced a silent primary since it was created.
+    /// The number of automatic failovers that this replica has performed since it was created.
     public var automaticFailovers: UInt64 { replaced.withLock { $0 } }
 
     /// Why the last trim of the log failed; nil if it succeeded.
@@ -143,8 +143,8 @@ public final class Replica: Sendable {
     ///     `needsSnapshot`, and the log keeps every entry that the slowest member needs.
     ///   - options: The options of the replica.
     ///   - whileLeading: Work that only one member may do, such as sending the queues to their regions. It runs while
-    ///     this member leads. Its task is cancelled soon after the leadership is lost. If it throws, this member gives
-    ///     up the leadership, and campaigns again after a moment.
+    ///     this member is the leader, and its task is cancelled soon after the leadership is lost. If it throws, this
+    ///     member steps down, and campaigns again after a short pause.
     ///   - time: The clock for proposals.
     public convenience init(
         _ stateMachine: FailoverStateMachine,
@@ -211,7 +211,7 @@ public final class Replica: Sendable {
     }
 }
 
-/// Pauses between retries, which grow and are partly random.
+/// Exponential backoff with jitter.
 struct Backoff: Sendable {
     private var milliseconds: Int64 = 50
 
@@ -245,7 +245,7 @@ extension Replica {
             } catch {
                 if error.isDiskFull, stateMachine.failure == nil {
                     beginWaitingForSpace(error)
-                    // The outcomes of the entries before the one that did not fit are only in the store.
+                    // Entries before the one that did not fit were committed, but their outcomes were not delivered.
                     hasNewState()
                 } else if !error.isOutage {
                     return stateMachine.stop(error)
@@ -261,7 +261,7 @@ extension Replica {
     /// Throws `logWentBack` if this is another log, or if the log ends before the last entry that this replica has
     /// applied.
     private func checkIdentity(of log: any ReplicatedLog) async throws(HoldfastError) {
-        // Read the applied index first: entries may be applied while the log answers.
+        // Read the applied index first, because more entries may be applied while the request is in flight.
         let index = stateMachine.applied.index
         let identity = try await log.identity()
         guard identity.cluster == stateMachine.cluster else {
@@ -281,15 +281,15 @@ extension Replica {
                     + "was changed. Keep this replica's directory: it has commands that the log has lost."
             )
         }
-        // The last index may belong to no command, and then it is never applied. The barrier is the index of a command.
+        // Catch up to the barrier: the log's last index may not belong to a command, and would never be applied.
         let present = try await log.barrier()
         end.withLock { $0 = present }
     }
 
-    /// Throws `logWentBack` if the log has no entry, or another one, at the last index that this replica has applied.
+    /// Verifies that the log still has the same entry at this replica's applied index.
     ///
-    /// Such a log was restored from an older state, and has grown since. If the log has deleted the entry, this cannot
-    /// be checked.
+    /// A missing or different entry means that the log was restored from an older state and has grown since. The check
+    /// is skipped if the entry has been trimmed.
     private func checkLast(_ log: any ReplicatedLog) async throws {
         let index = stateMachine.applied.index
         guard index > 0 else { return }
@@ -311,15 +311,16 @@ extension Replica {
         }
     }
 
-    /// Applies entries until the log ends, or until it has deleted the next ones.
+    /// Applies entries until the stream ends, or until the next entries turn out to have been trimmed.
     ///
-    /// - Returns: The index up to which entries are missing; a snapshot has them.
+    /// - Returns: The index through which the log was trimmed, which a snapshot must cover; nil if the stream ended.
     private func applyEntries(_ log: any ReplicatedLog) async throws -> UInt64? {
         for try await delivery in log.entries(after: stateMachine.applied.index) {
             if let failure = stateMachine.failure { throw failure }
             switch delivery {
             case .entries(let entries):
-                // On a full disk, an acknowledgement must not fail with the append after it, for which it can make room.
+                // On a full disk, apply entries one at a time. An acknowledgement can free space, so it must not be
+                // rolled back together with an append that follows it.
                 for batch in isWaitingForSpace ? entries.map({ [$0] }) : [entries] {
                     try await storeChanges.with { try await take(batch) }
                     growth.withLock { $0.add(batch) }

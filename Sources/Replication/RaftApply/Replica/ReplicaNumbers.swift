@@ -5,27 +5,27 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// The identities that a member gives to writes that come without one.
+/// Allocates identities for writes that are appended without one.
 ///
-/// The member gives them before it proposes the writes. So all replicas see the same identities, and a command that is
-/// proposed again queues nothing twice. The origin belongs to the member's name, which only one process has at a time.
+/// Identities are assigned before the writes are proposed, so all replicas see the same ones, and a retried command
+/// queues nothing twice. The origin is derived from the member's name, which only one process may use at a time.
 struct ReplicaNumbers: Sendable {
     private let origin: RegionID
     private var next: UInt64
-    /// The rest of the block from which the writes for these regions get their sequences.
+    /// For each set of regions, the unused part of its current block of sequence numbers.
     private var blocks: [[RegionID]: Range<UInt64>] = [:]
 
-    /// How many sequences a set of regions gets at once, since receivers store ranges of sequences.
+    /// The sequence numbers in one block; contiguous numbers are cheap for receivers, which store them as ranges.
     private static let blockSize: UInt64 = 4096
     private static let blocksMax = 1024
 
-    /// `time`: A time after all writes of an earlier process with this name.
+    /// Creates an allocator; `time` must be later than all writes of any earlier process with this member name.
     init(_ store: StoreID, member: String, at time: Timestamp) {
         origin = RegionID(stringLiteral: "\(store).\(hexadecimal(XXH3.hash64(Array(member.utf8).span)))")
         next = max(1, WriteIdentity.firstSequence(at: time))
     }
 
-    /// The identity of the first of `count` writes for `regions`; those of the others follow it.
+    /// Allocates `count` consecutive identities for writes to `regions`, and returns the first.
     mutating func take(_ count: Int, for regions: [RegionID]) -> WriteIdentity {
         let count = UInt64(count)
         var block = blocks[regions] ?? next..<next
@@ -33,7 +33,7 @@ struct ReplicaNumbers: Sendable {
             block = next..<(next + max(count, Self.blockSize))
             next = block.upperBound
         }
-        // The names of the regions have not been checked yet, so there could be any number of them.
+        // The region names have not been validated yet, so bound the size of the table.
         if blocks.count == Self.blocksMax { blocks = [:] }
         blocks[regions] = (block.lowerBound + count)..<block.upperBound
         return WriteIdentity(origin: origin, incarnation: 0, sequence: block.lowerBound)
@@ -41,11 +41,11 @@ struct ReplicaNumbers: Sendable {
 }
 
 extension Replica {
-    /// The identity of the first of `count` new writes for `regions`; those of the others follow it.
+    /// Allocates `count` consecutive identities for new writes to `regions`, and returns the first.
     func newIdentity(for count: Int, to regions: [RegionID]) async throws(HoldfastError) -> WriteIdentity {
         if numbers.withLock({ $0 == nil }) {
-            // The log's time is then later than that of all writes of an earlier process. The wall clock is later even
-            // if the log was set back to an older state.
+            // After a linearizable read, the log's time is later than all writes of an earlier process. The wall clock
+            // covers the case in which the log was rolled back to an older state.
             try await wait(for: .linearizable)
             let time = max(clock.now.time, Timestamp(milliseconds: clock.source.wallMilliseconds))
             let first = ReplicaNumbers(stateMachine.store.storeID, member: options.name, at: time)

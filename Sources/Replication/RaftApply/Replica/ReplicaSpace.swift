@@ -17,7 +17,7 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
     /// Whether the disk has filled up nevertheless, so that the replica applies nothing until it gets space.
     public var isWaiting = false
 
-    /// The most disk space that a queued byte needs: two in pages that are half full, and one in a snapshot.
+    /// The worst-case space amplification of a queued byte: two bytes in half-full pages, and one in a snapshot.
     private static let amplification: UInt64 = 3
 
     /// `liveBytes` is the size of a snapshot, and `queueBytes` is the stored size of all queues.
@@ -28,10 +28,10 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
     }
 }
 
-/// Decides from the members' reports whether an append may be proposed.
+/// Admission control for appends, based on the disk space that the members report.
 ///
-/// Reports are up to a second old, but their limits refer to the size of the queues, which is equal on all replicas. So
-/// appends that were applied after a report still count against it.
+/// Reports can be a maintenance round old. However, they state their limit as a total queue size, which is the same on
+/// all replicas, so appends that were applied after a report still count against its limit.
 struct SpaceAdmission: Sendable {
     /// When each member's report last changed, by this member's monotonic clock.
     private var changes: [String: (report: Int64, seen: Int64)] = [:]
@@ -41,7 +41,7 @@ struct SpaceAdmission: Sendable {
     /// The bytes of this member's appends that are not applied yet.
     private var inFlight: UInt64 = 0
 
-    /// `silence`: The time in milliseconds after which a member without a new report no longer limits appends.
+    /// Takes the latest reports, ignoring members whose report has not changed for `silence` milliseconds.
     mutating func update(_ reports: [MemberReport], now: Int64, silence: Int64) {
         let before = changes
         changes = [:]

@@ -5,9 +5,9 @@ public import ReplayStore
 
 /// A command as the log stores it, with its identity and the time of the proposal.
 ///
-/// The bytes, numbers big-endian: the version of the envelope (1 byte); the kind of the command and its version (1 byte
-/// each); session (16), sequence (8), part (4), parts (4); `respondedBelow` (8); now (8), elapsed (8); the payload;
-/// XXH3-64 of all bytes before it (8).
+/// The encoding has these fields, with their sizes in bytes and all numbers big-endian: envelope version (1), command
+/// kind (1), kind version (1), session (16), sequence (8), part (4), parts (4), `respondedBelow` (8), now (8), elapsed
+/// (8), the payload, and an XXH3-64 checksum of all preceding bytes (8).
 ///
 /// The encoding does not depend on a library, because a command must have the same bytes in every version. The checksum
 /// lets the state machine detect damaged bytes.
@@ -16,7 +16,7 @@ public struct CommandEnvelope: Sendable, Hashable {
     public var id: ProposalID
     /// How many parts the command has; 1 if it fits in one entry.
     public var parts: UInt32
-    /// The client knows the outcomes of all its commands below this sequence, so that they can be forgotten.
+    /// The session's low-water mark: the client needs no outcome below this sequence number, so replicas delete them.
     public var respondedBelow: UInt64
     /// When the command was proposed.
     public var now: Timestamp
@@ -29,9 +29,11 @@ public struct CommandEnvelope: Sendable, Hashable {
     /// The encoded command, or a part of it.
     public var payload: [UInt8]
 
-    /// Opens a session, whose identity is the entry's index and the envelope's nonce; every state machine supports it.
+    /// The kind that opens a session, which every state machine supports.
+    ///
+    /// The session's ID consists of the entry's index and the envelope's nonce.
     public static let openSession: UInt8 = 1
-    /// Stores the digest of the state before this entry; every state machine supports it.
+    /// The kind that stores the digest of the state before its entry, which every state machine supports.
     public static let checkDigest: UInt8 = 2
     /// The first kind that a state machine can use for its own commands.
     public static let firstKind: UInt8 = 16

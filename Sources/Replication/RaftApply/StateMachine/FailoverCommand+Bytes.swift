@@ -4,8 +4,8 @@ internal import RegionFailover
 package import ReplayFormat
 internal import ReplayStore
 
-// The encoding of a command's payload. Numbers are big-endian. A name has its length in one byte before it. An optional
-// value is a byte 0, or a byte 1 and the value. The number of a kind is never used for another one.
+// The encoding of a command's payload. Numbers are big-endian. A name is prefixed with its length in one byte. An
+// optional value is the byte 0, or the byte 1 followed by the value. The number of a kind is never reused.
 
 extension FailoverCommand {
     /// The version of every payload.

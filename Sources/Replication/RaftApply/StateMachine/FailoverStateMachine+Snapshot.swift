@@ -7,8 +7,8 @@ internal import StoreTools
 extension FailoverStateMachine {
     /// Writes a consistent snapshot; see ``OnDiskStateMachine/writeSnapshot(to:)``.
     ///
-    /// The snapshot has every table of the store, including the dictionaries of the compressed blocks. The store's file
-    /// can grow while the snapshot is written.
+    /// The snapshot contains every table of the store, including the compression dictionaries. The store's data file
+    /// can grow while the snapshot is being written.
     public func writeSnapshot(to path: String) async throws(HoldfastError) -> SnapshotManifest {
         if let failure { throw failure }
         guard !FileSystem.exists(path) else {
@@ -17,7 +17,7 @@ extension FailoverStateMachine {
                 message: "'\(path)' is there already. Nothing was written to it; choose a new name."
             )
         }
-        // In the same directory, because a rename works only within one file system.
+        // The scratch directory is next to the destination, because a rename works only within one file system.
         let scratch = path + ".scratch-\(UInt64.random(in: 0...(.max)))"
         defer { try? FileSystem.removeTree(scratch) }
         try await store.writeSnapshot(to: scratch)
@@ -48,9 +48,18 @@ extension FailoverStateMachine {
         try await install(manifest) { (copy) throws(HoldfastError) in try StoreSnapshot.copy(path, to: copy) }
     }
 
-    /// Replaces the state with a snapshot, whose file `fetch` writes to the given path.
+    /// Installs a snapshot, whose file `fetch` writes to the path that it is given.
     ///
-    /// `overNewer`: Whether it also replaces a state that is as new as the snapshot, or newer.
+    /// Installation builds a shadow copy and then switches to it with an atomic rename; the live store is never
+    /// overwritten. The snapshot becomes a new store in the replica's directory, where it is synced and verified: its
+    /// size and checksum, a full consistency check, and its digest and index against the manifest. Only then is the
+    /// file `CURRENT` replaced to name the new store. That rename is the commit point, and the old store is deleted
+    /// after it. The invariant is that `CURRENT` always names a complete store whose data, sessions and applied index
+    /// belong to the same log entry. After a crash, the replica therefore opens either the old state or the new one,
+    /// deletes the other, and resumes the log from the applied index that it finds.
+    ///
+    /// The caller must not apply entries during the call. A snapshot at or below the applied index is ignored, and the
+    /// call returns false, unless `overNewer` is set for a deliberate rollback.
     func install(
         _ manifest: SnapshotManifest,
         overNewer: Bool = false,

@@ -9,9 +9,9 @@ private import StoreTools
 
 /// The failover controller as a replicated state machine, which only the log can change.
 ///
-/// Each batch of entries is one transaction. It also stores the applied index, the hash of the last command, and the
-/// sessions of the clients. After an error that no replica may skip, the replica stops: it applies nothing more, and
-/// its calls throw that error.
+/// Each batch of entries is applied in one transaction, which also stores the applied index, the hash of the last
+/// command and the client sessions. The state machine is fail-stop: skipping an entry would make this replica diverge
+/// from the others, so after an error it applies nothing more, and its calls throw that error.
 public final class FailoverStateMachine: OnDiskStateMachine {
     /// The replica's directory.
     public let path: String
@@ -85,8 +85,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         return FailoverStateMachine(directory, cluster, options, opened)
     }
 
-    /// The identity of the store: the same on every replica of a log, so that blocks, batches and sync points are valid
-    /// on each.
+    /// Derives the store ID from the log's identity.
+    ///
+    /// All replicas of a log share the ID, so that blocks, batches and sync points from one are valid on the others.
     static func storeID(of cluster: [UInt8]) -> StoreID {
         let hash = XXH3.hash128((Array("holdfast replica ".utf8) + cluster).span)
         return StoreID(high: hash.high, low: hash.low)
@@ -100,8 +101,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         _ options: StoreOptions
     ) async throws(HoldfastError) -> Opened {
         let path = directory.store(name)
-        // Compactions and backups keep the identity. A load, a restore or a recovery gives the store a new one, because
-        // its state may differ from that of the log.
+        // Compaction and backup preserve the store ID. A load, a restore or a recovery assigns a new one, because the
+        // resulting state may no longer match the log.
         func foreignStore() throws(HoldfastError) -> HoldfastError {
             let error = HoldfastError(
                 code: .needsSnapshot,
@@ -164,13 +165,13 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     /// The failover machine as of the last entry applied; nil before the deployment is configured.
     public var machine: FailoverMachine? { holder.published.machine }
 
-    /// The log's time: the latest time of any command.
+    /// The log's time, which is the latest timestamp of any applied command.
     public var time: Timestamp { holder.published.applied.time }
 
     /// The stored size of all queues as of the last entry applied.
     var queueBytes: UInt64 { holder.published.queueBytes }
 
-    /// The version of the commands that the log uses.
+    /// The command version that is in effect in the log.
     var version: UInt32 { holder.published.applied.version }
 
     /// The statistics of every queue, sorted by the bytes of the region's name.
@@ -182,7 +183,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
     /// Stops the replica: it applies nothing more, and its calls throw this error.
     ///
-    /// If the error shows that the state is wrong, the replica is marked, and takes a snapshot when it is opened next.
+    /// If the error shows that the state is wrong, the replica's directory is marked, so that the next start sets the
+    /// store aside and rebuilds the state from a snapshot or from the log.
     @discardableResult
     public func stop(_ error: HoldfastError) -> HoldfastError {
         let error = error.at(path)
@@ -207,8 +209,10 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         try await apply(entries, survivesFullDisk: false)
     }
 
-    /// `survivesFullDisk`: Whether a full disk leaves the replica running, so that the caller can apply the entries after
-    /// ``applied`` again.
+    /// Applies entries in order, optionally treating a full disk as recoverable.
+    ///
+    /// With `survivesFullDisk`, a full disk throws without stopping the replica, and the caller can retry the entries
+    /// after ``applied``.
     func apply(_ entries: [LogEntry], survivesFullDisk: Bool) async throws(HoldfastError) -> [AppliedEntry] {
         let (store, holder, failure) = opened.withLock { ($0.store, $0.state, $0.failure) }
         if let failure { throw failure }
@@ -217,13 +221,13 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         } catch {
             if survivesFullDisk, error.isDiskFull, await holder.reload(from: store) { throw error }
             var error = error
-            // Another member still has the data that is damaged here.
+            // The damage is local, so a snapshot from another member can repair it.
             if error.code == .damaged { error.code = .needsSnapshot }
             throw stop(error)
         }
     }
 
-    /// The most bytes and entries in one transaction.
+    /// The limits on the bytes and the entries in one transaction.
     private static let batchBytesMax = 16 << 20
     private static let batchEntriesMax = 4096
 
@@ -247,7 +251,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             do throws(HoldfastError) {
                 envelope = try CommandEnvelope(decoding: entry.command)
             } catch {
-                // Apply the entries before the invalid one. The invalid one must not be skipped.
+                // Commit the entries that precede the invalid one, then stop: skipping it would cause divergence.
                 results += try await batch.commit(to: store, holder)
                 throw error
             }
@@ -272,7 +276,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         )
     }
 
-    /// Returns when everything applied so far is on the disk; see ``OnDiskStateMachine/sync()``.
+    /// Makes everything that has been applied durable; see ``OnDiskStateMachine/sync()``.
     public func sync() async throws(HoldfastError) -> UInt64 {
         let (store, holder) = opened.withLock { ($0.store, $0.state) }
         let index = holder.published.applied.index
@@ -293,9 +297,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         try await store.read { (view) throws(HoldfastError) in try ReplicaDigest.stored(view) }
     }
 
-    /// The stored outcome of a proposal that was applied before; nil if it was not executed yet.
+    /// Returns the cached outcome of a proposal, or nil if the proposal has not been executed.
     ///
-    /// `index`: The entry's index, for a proposal that opens a session.
+    /// `index` is the index of the proposal's entry. It is needed only if the proposal opens a session.
     func outcome(of id: ProposalID, at index: UInt64) async throws(HoldfastError) -> ProposalOutcome? {
         try await store.read { (view) throws(HoldfastError) in
             guard id.sequence > 0 else {
@@ -311,14 +315,14 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         }
     }
 
-    // MARK: Another store
+    // MARK: Replacing the store
 
     /// Creates a directory on the replica's disk for the caller to remove; after a crash, the next start removes it.
     package func makeScratchDirectory() throws(HoldfastError) -> String {
         try directory.makeScratch("copy.\(UInt64.random(in: 0...(.max)))")
     }
 
-    /// Replaces the store with a copy without free pages; nothing may be applied meanwhile.
+    /// Replaces the store with a copy that has no free pages; no entries may be applied during the call.
     ///
     /// - Returns: The old store, which the caller closes and removes.
     func compact() async throws(HoldfastError) -> ReplayStore {
@@ -345,7 +349,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             try directory.point(to: name)
         } catch {
             await next.store.close()
-            // If only the last sync has failed, the next opening can find either store. So the old one must not change.
+            // If the rename succeeded and only the directory sync failed, the next start may find either store. The
+            // replica then stops, so that the old store does not change any more.
             throw isStoreCurrent ? error : stop(error)
         }
         let before = opened.withLock { $0.failure == nil ? exchange(&$0, with: next) : $0 }
@@ -356,7 +361,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         return before.store
     }
 
-    /// Whether the directory is known to name the open store as its current one.
+    /// Whether `CURRENT` can be read and names the open store.
     var isStoreCurrent: Bool { (try? directory.current()) == storeName }
 }
 
@@ -364,9 +369,10 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 private struct Batch: Sendable {
     private(set) var entries: [ReplicaHolder.Item] = []
     private(set) var bytes = 0
-    /// Whether the caller's thread can apply the entries.
+    /// Whether the batch is cheap enough to be applied on the caller's thread.
     ///
-    /// That thread can be an event loop. Other commands than appends can take long: a short one can empty a long queue.
+    /// That thread may be an event loop. Only appends qualify, because the size of any other command says nothing about
+    /// its cost: a few bytes can empty a long queue.
     private var isShort: Bool {
         bytes < AppendCall.shortBytesMax && entries.allSatisfy { FailoverCommand.isAppend(kind: $0.envelope.kind) }
     }
@@ -384,7 +390,7 @@ private struct Batch: Sendable {
         guard !entries.isEmpty else { return [] }
         let (items, isShort) = (entries, isShort)
         self = Batch()
-        // Other commands store little, and must be able to use the store's reserve on a full disk.
+        // Other commands write little, and are not counted, so that they can use the store's reserve on a full disk.
         let writes = items.filter { FailoverCommand.isAppend(kind: $0.envelope.kind) || $0.entry.command.count > 4096 }
         let applied = try await store.transact(adding: writes.map(\.entry.command.count), isShort: isShort) {
             (transaction) throws(HoldfastError) in

@@ -2,51 +2,51 @@ public import ReplayStore
 
 /// A state machine that applies the entries of a log, and keeps its state on disk.
 ///
-/// ``FailoverStateMachine`` is one. `StateMachineConformance` in `HoldfastTesting` tests any implementation, with any
-/// generator of commands.
+/// ``FailoverStateMachine`` implements this protocol. `StateMachineConformance` in `HoldfastTesting` tests any
+/// implementation, using a command generator that you supply.
 ///
-/// Calls of ``apply(_:)`` are serial, with rising indices. Entries at or below ``applied`` are skipped. The applied
-/// index is stored in the same transaction as the effects. The effect of an entry depends only on the entries before
-/// it. It must not depend on a clock, a random number, the order of a hash table, the locale or the free space on the
-/// disk.
+/// Calls to ``apply(_:)`` are serial, and indices increase. The applied index is stored in the same transaction as the
+/// effects, and entries at or below ``applied`` are skipped, so replaying the log is idempotent. Applying must be
+/// deterministic: the effect of an entry depends only on that entry and those before it, and never on a clock, a random
+/// number, the iteration order of a hash table, the locale or the free disk space.
 public protocol OnDiskStateMachine: Sendable {
     /// The last entry whose effects are visible to reads.
     var applied: AppliedPosition { get }
 
     /// Applies entries in order.
     ///
-    /// On return, reads see the effects, which were committed in one transaction or several. The newest of them can still
-    /// be lost in a crash, until ``sync()`` has returned their index. After a restart, ``applied`` tells how far the state
-    /// reaches, and the engine must repeat every later entry. A refused command is a normal outcome, not an error.
+    /// On return, the effects have been committed, in one or more transactions, and are visible to reads. They can
+    /// still be lost in a crash until ``sync()`` has returned their index. After a restart, ``applied`` is the last
+    /// entry that survived, and the engine must redeliver every later one. A refused command is a normal outcome, not
+    /// an error.
     ///
-    /// - Parameter entries: With rising indices; those at or below ``applied`` are skipped.
+    /// - Parameter entries: The entries in increasing order of index; those at or below ``applied`` are skipped.
     /// - Returns: The outcome of each entry, in order.
     /// - Throws: `HoldfastError`, with `logConflict`, `unknownCommand`, `damaged`, `full`, `ioFailed` or `poisoned`.
-    ///   Then the replica stops. The entries up to ``applied`` have been applied, and none was left out.
+    ///   The replica then stops. Every entry up to ``applied`` has been applied.
     func apply(_ entries: [LogEntry]) async throws(HoldfastError) -> [AppliedEntry]
 
-    /// Syncs everything that was applied before the call to disk, and returns the last index of that.
+    /// Makes everything that was applied before the call durable, and returns the last index that this covers.
     ///
     /// The engine may delete the entries up to this index.
     func sync() async throws(HoldfastError) -> UInt64
 
     /// The digest of the state after the last entry that was applied, as hexadecimal digits.
     ///
-    /// It is equal on all replicas that have applied the same entries. It does not depend on the batches in which they
-    /// were applied, or on the blocks on disk.
+    /// The digest is equal on all replicas that have applied the same entries. It does not depend on how the entries
+    /// were batched, or on the layout of the blocks on disk.
     func digest() async throws(HoldfastError) -> (position: AppliedPosition, digest: String)
 
-    /// The last ``ReplicationLimits/digestsMax`` digests that entries of the log have stored, by the index of the
-    /// entry.
+    /// The most recent ``ReplicationLimits/digestsMax`` digests that log entries have stored, keyed by entry index.
     ///
     /// Each digest covers the state before its entry.
     func storedDigests() async throws(HoldfastError) -> [UInt64: String]
 
     /// Writes a consistent snapshot into a file, while entries can still be applied.
     ///
-    /// On return, the file is complete, verified and synced. If the process is killed before that, nothing is at
-    /// `path`. But a directory can be left beside it, whose name is the file's name followed by `.scratch-` and a
-    /// number.
+    /// On return, the file is complete, verified and synced. If the process is killed earlier, no partial file is left
+    /// at `path`, but a scratch directory may remain next to it. Its name is the file's name followed by `.scratch-`
+    /// and a number.
     ///
     /// - Parameter path: The file to write, on any disk; it must not exist.
     /// - Returns: The manifest of the snapshot, without a location.
@@ -56,8 +56,11 @@ public protocol OnDiskStateMachine: Sendable {
 
     /// Replaces the state with a snapshot.
     ///
-    /// The snapshot is verified first. If the process is killed at any moment, either the old state or the new one is
-    /// complete. A snapshot at or below ``applied`` changes nothing, unless the state is marked as needing a snapshot.
+    /// Installation is atomic. The snapshot is verified against its manifest before it replaces anything, and if the
+    /// process is killed at any moment, either the complete old state or the complete new state remains. The client
+    /// sessions and the applied index are replaced together with the data, so commands that the snapshot includes are
+    /// still deduplicated. A snapshot at or below ``applied`` changes nothing. A replica whose state is marked as wrong
+    /// starts empty when it is next opened, and can then install such a snapshot.
     ///
     /// - Parameters:
     ///   - path: The snapshot's file; the caller deletes it afterwards.
@@ -68,13 +71,13 @@ public protocol OnDiskStateMachine: Sendable {
     @discardableResult
     func installSnapshot(from path: String, _ manifest: SnapshotManifest) async throws(HoldfastError) -> Bool
 
-    /// Syncs everything to disk, and ends all work. Calling it again does nothing.
+    /// Syncs everything to disk and stops all work; calling it again does nothing.
     func close() async
 }
 
 /// The outcome of an entry.
 public struct AppliedEntry: Sendable, Hashable {
-    /// Its index.
+    /// The index of the entry.
     public var index: UInt64
     /// The identity of the proposal; nil for a skipped entry.
     public var id: ProposalID?
@@ -91,11 +94,11 @@ public struct AppliedEntry: Sendable, Hashable {
 
 /// The outcome of a proposal.
 public enum ProposalOutcome: Sendable, Hashable {
-    /// The command was executed, now or before; the bytes are the answer, as the state machine encodes it.
+    /// The command was executed, by this entry or by an earlier copy; the bytes are the encoded response.
     case executed([UInt8])
-    /// Unknown whether the command was executed: its session, or what the session stored of it, was deleted.
+    /// It is unknown whether the command was executed, because its session or its cached outcome has been deleted.
     case sessionExpired
-    /// The command was not executed: its session has too many commands or bytes under way.
+    /// The command was not executed, because it is outside its session's window or too many bytes are staged.
     case overloaded
     /// The command was not executed: parts of it are missing.
     case partMissing

@@ -2,9 +2,10 @@ private import Glibc
 internal import Platform
 internal import ReplayStore
 
-/// A replica's directory: it has one or several stores, and a file `CURRENT` that names the current one.
+/// A replica's directory, which contains one or more stores and a file `CURRENT` that names the active one.
 ///
-/// Another store becomes the current one by a rename of that file. So at every moment, the current store is complete.
+/// A new store is completed first, and is then activated by replacing `CURRENT` with an atomic rename. `CURRENT`
+/// therefore never names a partly written store.
 struct ReplicaDirectory: Sendable {
     let path: String
 
@@ -13,9 +14,9 @@ struct ReplicaDirectory: Sendable {
     private static let marker = "NEEDS_SNAPSHOT"
     private static let storePrefix = "store-"
     private static let scratchPrefix = "scratch-"
-    /// A store that a replica has given up, kept so that the cause can be found.
+    /// The prefix of a store that the replica has abandoned, which is kept for diagnosis.
     private static let setAsidePrefix = "set-aside-"
-    /// An empty file with the number of a store whose state was wrong.
+    /// The prefix of an empty marker file, whose name ends in the number of a store that had diverged.
     private static let wrongPrefix = "wrong-"
 
     /// Opens the directory, or creates it.
@@ -58,10 +59,10 @@ struct ReplicaDirectory: Sendable {
         }
     }
 
-    /// Makes a store the current one; on return, this is on disk.
+    /// Makes a store the current one, durably.
     func point(to name: String) throws(HoldfastError) { try write("\(name)\n", to: Self.pointer) }
 
-    /// Replaces a small file of the directory atomically; on return, this is on disk.
+    /// Replaces a small file in the directory atomically and durably.
     func write(_ text: String, to name: String) throws(HoldfastError) {
         let next = path + "/" + name + ".new"
         try system { () throws(SystemError) in
@@ -105,9 +106,9 @@ struct ReplicaDirectory: Sendable {
         }
     }
 
-    // MARK: A replica that lost something
+    // MARK: Recovering from a damaged or diverged state
 
-    /// Why the replica must take a snapshot before it can continue; nil if it need not.
+    /// The reason why the replica must install a snapshot before it can continue; nil if it needs none.
     func reasonForSnapshot() throws(HoldfastError) -> String? { try text(of: Self.marker, atMost: 4096) }
 
     /// Marks the state as wrong, durably.

@@ -53,7 +53,7 @@ struct ReplicaState: Sendable {
         )
     }
 
-    /// Writes the applied index and the changed sessions in the transaction of their entries.
+    /// Writes the applied index and the changed sessions, in the same transaction as the effects of the entries.
     mutating func store(_ transaction: inout StoreTransaction) throws(HoldfastError) {
         try sessions.store(&transaction)
         (applied.sum, applied.stagedBytes) = (sessions.sum, sessions.stagedBytes)
@@ -65,7 +65,7 @@ struct ReplicaState: Sendable {
 
     /// Executes the command in `envelope`, which is the content of `entry`.
     ///
-    /// `digest`: The digest of the state before the entry, for a command that stores it.
+    /// `digest` is the digest of the state before the entry. Only a `checkDigest` command needs it.
     mutating func execute(
         _ entry: LogEntry,
         _ envelope: CommandEnvelope,
@@ -188,7 +188,7 @@ struct ReplicaState: Sendable {
 }
 
 extension HoldfastError {
-    /// Whether the error is the command's fault, and not that of this replica.
+    /// Whether the error is a deterministic refusal of the command, as opposed to a local failure of this replica.
     fileprivate var isBusinessRefusal: Bool {
         switch code {
         case .unknownRegion, .noSecondaryAvailable, .illegalTransition, .replayPending, .needsResync, .staleEpoch,

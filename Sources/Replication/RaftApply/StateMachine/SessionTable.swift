@@ -2,27 +2,41 @@ internal import Bytes
 internal import ReplayFormat
 internal import ReplayStore
 
-/// The sessions of a replica: which commands of each were executed, and their outcomes.
+/// The client sessions of a replica, which deduplicate retried commands.
 ///
-/// Replicas must agree on this state. It is stored in the table `raft`, in the same transaction as the effects of the
-/// commands.
+/// A client that loses a response cannot know whether its command was committed, so it proposes the command again, and
+/// the log may then contain it several times. This table uses Raft's client-session technique to turn that
+/// at-least-once delivery into at-most-once execution. Every command carries a session ID and a sequence number. The
+/// first copy is executed, and its outcome is cached under that pair; later copies get the cached outcome and are not
+/// executed. The invariant is that a command's effects and its cached outcome are written in the same transaction, and
+/// that an outcome is deleted only when its sequence number can never be executed again. Neither a crash nor a retry
+/// through another member can therefore execute a command twice.
+///
+/// Two mechanisms bound the table. Each command carries a low-water mark, `respondedBelow`: outcomes below it are
+/// deleted, and commands below it get `sessionExpired`. Commands that are `ReplicationLimits.sessionWindow` or more
+/// above the mark get `overloaded`. In addition, opening a session beyond `ReplicationLimits.sessionsMax` evicts the
+/// least recently used one. A session ID contains the log index that opened it, so a late duplicate cannot recreate an
+/// evicted session.
+///
+/// The sessions are replicated state. They are stored in the table `raft`, and snapshots and digests include them.
+/// Eviction goes by log index, never by a clock, so every replica evicts the same session at the same entry.
 struct SessionTable: Sendable {
     private struct Session: Sendable {
         var row: RaftRows.Session
-        /// The sequences whose outcomes are kept.
+        /// The sequence numbers whose outcomes are cached.
         var outcomes: Set<UInt64> = []
-        /// The stored parts of incomplete commands, by their sequences.
+        /// The staged parts of incomplete commands, by sequence number.
         var parts: [UInt64: Set<UInt32>] = [:]
         var isChanged = false
 
-        /// A session whose own row has not been read yet.
+        /// A placeholder for a session whose own row has not been read yet.
         static var unread: Self { Self(row: RaftRows.Session(respondedBelow: 1, lastIndex: 0)) }
     }
 
     private var sessions: [SessionID: Session] = [:]
-    /// The checksum of the sessions' rows; the row of the applied index stores it.
+    /// The sum of the hashes of all session, outcome and part rows, which is stored with the applied index.
     private(set) var sum: Hash128
-    /// The bytes of all stored parts; the same row stores them.
+    /// The total size of the staged parts in bytes, which is stored with the applied index.
     private(set) var stagedBytes: UInt64
 
     /// Loads the sessions from the rows of a store.
@@ -45,7 +59,7 @@ struct SessionTable: Sendable {
 
     // MARK: Commands
 
-    /// Opens a session; if there are too many, deletes the one that was not used for the longest time.
+    /// Opens a session, and evicts the least recently used one if the table is full.
     mutating func open(_ session: SessionID, _ transaction: inout StoreTransaction) throws(HoldfastError) {
         if sessions.count >= ReplicationLimits.sessionsMax,
             let oldest = sessions.min(by: { ($0.value.row.lastIndex, $0.key) < ($1.value.row.lastIndex, $1.key) })
@@ -59,7 +73,10 @@ struct SessionTable: Sendable {
         try put(row.encoded(), RaftRows.sessionKey(session.bytes), &transaction)
     }
 
-    /// Records that a command has arrived, and returns its outcome; nil if the command must be executed.
+    /// Checks whether a command is a duplicate, and advances its session's low-water mark.
+    ///
+    /// - Returns: The cached outcome of a duplicate, `sessionExpired` or `overloaded`; nil if the caller must execute
+    ///   the command.
     mutating func find(
         _ envelope: CommandEnvelope,
         at index: UInt64,
@@ -85,7 +102,7 @@ struct SessionTable: Sendable {
         return isInside ? nil : .overloaded
     }
 
-    /// Stores the outcome of a command, and deletes its parts.
+    /// Caches the outcome of a command, and deletes its staged parts.
     mutating func keep(
         _ outcome: RaftRows.Outcome,
         of id: ProposalID,
@@ -99,7 +116,7 @@ struct SessionTable: Sendable {
 
     // MARK: Parts
 
-    /// Stores a part of a command; false if too many bytes of parts are stored.
+    /// Stages one part of a multi-part command; returns false if that would exceed the limit on staged bytes.
     mutating func stage(
         _ envelope: CommandEnvelope,
         _ transaction: inout StoreTransaction
@@ -158,7 +175,7 @@ struct SessionTable: Sendable {
         }
     }
 
-    /// Deletes the outcomes that the client knows, and the parts of those commands.
+    /// Raises a session's low-water mark to `sequence`, and deletes the outcomes and staged parts below it.
     private mutating func forget(
         _ id: SessionID,
         below sequence: UInt64,
