@@ -183,8 +183,8 @@ final class Connection: Sendable {
             config: .defaults { config in
                 // Proposals share entries, so few messages are sent at a time, and each would wait for 0.1 ms.
                 config.connection.flushCoalescing = nil
-                // Connect within a second to a member that comes back. The library's default of up to 2 minutes is meant
-                // for distant servers.
+                // Connect within a second to a member that comes back. The library's default of up to 2 minutes is
+                // meant for distant servers.
                 (config.backoff.initial, config.backoff.max) = (.milliseconds(50), .milliseconds(400))
                 config.http2.authority = tls?.serverName
                 config.channelDebuggingCallbacks.onCreateTCPConnection = SocketSetup().prepare

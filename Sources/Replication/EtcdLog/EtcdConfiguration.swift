@@ -1,7 +1,7 @@
 #if Etcd
 /// The etcd cluster of a log, and how to connect to it.
 public struct EtcdConfiguration: Sendable {
-    /// The files with which this process and the cluster authenticate each other.
+    /// The files for TLS, with which this process and the cluster authenticate each other.
     public struct TLS: Sendable, Hashable {
         /// The certificate authority of the members' certificates, as a PEM file; nil for the system's authorities.
         public var authorityPath: String?
@@ -28,7 +28,7 @@ public struct EtcdConfiguration: Sendable {
         }
     }
 
-    /// An etcd user with the right to read and write the keys below the prefix.
+    /// An etcd user that has permission to read and write the keys under the prefix.
     public struct Credentials: Sendable, Hashable {
         /// The user's name.
         public var user: String
@@ -44,9 +44,9 @@ public struct EtcdConfiguration: Sendable {
 
     /// The members' client addresses, such as `10.0.0.1:2379`, `https://etcd-1.example.com:2379` or `[::1]:2379`.
     ///
-    /// The log uses one member at a time, and starts with the first. If a member does not answer, the log uses the next
-    /// one. If no endpoint can be reached, the log uses the client addresses that etcd's members have announced. So it
-    /// finds the present members even after all of them were replaced. At most 64.
+    /// The log uses one member at a time, starting with the first, and fails over to the next if a member does not
+    /// respond. If no endpoint is reachable, it tries the client addresses that etcd's members have advertised, so it
+    /// can find the cluster even after all the original members have been replaced. At most 64 endpoints are allowed.
     public var endpoints: [String]
     /// The prefix of the log's keys: 1 to 255 bytes.
     ///
@@ -56,18 +56,18 @@ public struct EtcdConfiguration: Sendable {
     public var tls: TLS?
     /// The etcd user; nil if the cluster has no authentication.
     public var credentials: Credentials?
-    /// How long one member may take to answer before the next one is asked: 10 ms to 1 minute.
+    /// The timeout of one attempt, after which the next member is tried: 10 ms to 1 minute; 3 s by default.
     public var attemptTimeout: Duration = .seconds(3)
-    /// The time limit of a call, including all attempts: 10 ms to 10 minutes.
+    /// The timeout of a call, including all its attempts: 10 ms to 10 minutes; 15 s by default.
     public var callTimeout: Duration = .seconds(15)
-    /// The length of the leader's lease, in seconds: 2 to 600.
+    /// The duration of the leader's lease, in seconds: 2 to 600; 10 by default.
     ///
-    /// After the leader dies, another member can lead once the lease has expired.
+    /// If the leader dies, another member can take over once the lease has expired.
     public var leaseSeconds = 10
-    /// The most requests under way at once, 1 to 65,536; further requests wait.
+    /// The maximum number of requests in flight, beyond which requests wait: 1 to 65,536; 1,024 by default.
     public var requestsMax = 1024
 
-    /// Creates a configuration for a cluster without encryption and authentication.
+    /// Creates a configuration for a cluster that uses neither TLS nor authentication.
     public init(endpoints: [String]) { self.endpoints = endpoints }
 }
 #endif

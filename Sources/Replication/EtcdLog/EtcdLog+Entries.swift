@@ -7,21 +7,21 @@ internal import ReplayStore
 extension EtcdLog {
     /// The entries above `index`, in order, as they are committed.
     ///
-    /// The iterator watches the log's keys. If a watch ends, the iterator opens a new one after the last delivered
-    /// entry. A watch ends if its member stops, has lost contact with etcd's leader, or does not answer. It also ends
-    /// if it is silent although a majority knows later entries.
+    /// The iterator uses an etcd watch on the log's keys, and opens a new one after the last delivered entry whenever a
+    /// watch ends. A watch ends if its member stops, loses contact with etcd's leader or does not respond, or if the
+    /// watch stays silent although a quorum has committed later entries.
     ///
-    /// Entries stay in etcd until the caller takes them, except for one delivery that is read ahead. Entries that
-    /// arrive while the caller applies others are joined into one delivery, so that they share a transaction.
+    /// The iterator applies backpressure by reading at most one delivery ahead. Entries that arrive while the caller is
+    /// applying earlier ones are merged into that delivery, so that they share a transaction.
     ///
-    /// If etcd has compacted the revisions, the iterator reads the entries from their keys. It returns
-    /// ``LogDelivery/compacted(through:)`` only if ``trim(through:)`` may have deleted some of them. So automatic
-    /// compaction of the cluster does no harm.
+    /// If etcd has compacted the revisions that the watch needs, the iterator reads the entries from their keys
+    /// instead. It returns ``LogDelivery/compacted(through:)`` only if ``trim(through:)`` may have deleted some of
+    /// them, so etcd's automatic compaction is safe to use.
     ///
     /// Each iterator reads the log separately, and only one task may use it.
     ///
     /// - Throws: From the iterator: `HoldfastError` with `logWentBack` if etcd's revision is below `index` or below a
-    ///   delivered entry, or if another cluster answers; `logUnavailable` if etcd rejects the user, and after
+    ///   delivered entry, or if a different cluster responds; `logUnavailable` if etcd rejects the user, or after
     ///   ``close()``; `CancellationError`.
     public func entries(after index: UInt64) -> any AsyncSequence<LogDelivery, any Error> {
         EtcdEntries(log: self, index: index)
@@ -69,7 +69,7 @@ private struct EtcdEntries: AsyncSequence, Sendable {
 }
 
 extension LogDelivery {
-    /// The most entries and bytes in a joined delivery.
+    /// The limits on the entries and the bytes in a merged delivery.
     private static let (entriesMax, bytesMax) = (1024, 4 << 20)
 
     /// Joins two deliveries; nil if one of them has no entries, or if the result would be too large.

@@ -8,28 +8,29 @@ internal import SwiftProtobuf
 internal import Platform
 
 extension EtcdLog {
-    /// Waits until this member leads, and then runs `body`.
+    /// Waits until this member is elected leader, and then runs `body`.
     ///
-    /// The leader owns the election's key, which exists only as long as its lease of
-    /// ``EtcdConfiguration/leaseSeconds``. The lease is renewed three times in its length. The leadership is lost if
-    /// etcd says so, if no renewal was answered for the length of the lease by this process's clock, or if the key was
-    /// deleted. When `body` returns, the lease is revoked, so that another member can lead at once. If the process
-    /// dies, the lease expires.
+    /// The leader is the member that created the election key, which is attached to an etcd lease of
+    /// ``EtcdConfiguration/leaseSeconds``. The leader renews the lease three times per lease period. It loses the
+    /// leadership if etcd reports that the lease has expired, if no renewal has been confirmed for a whole period by
+    /// this process's clock, or if the key is deleted. When `body` returns, the lease is revoked, so that another
+    /// member can take over at once. If the process dies, the lease expires.
     ///
-    /// The call returns when `body` returns, even if the leadership was lost before. Call it again to lead again.
+    /// The call returns only when `body` returns, even if the leadership was lost earlier. Call it again to campaign
+    /// again.
     ///
     /// - Parameters:
     ///   - member: This member's name.
-    ///   - body: Runs while this member leads; its task is cancelled when the leadership is lost.
-    /// - Throws: `HoldfastError` with `logUnavailable` if no member of etcd answers while the call waits;
-    ///   `invalidConfiguration` for an invalid name; the errors of `body`, except for the `CancellationError` of a lost
-    ///   leadership.
+    ///   - body: Runs while this member is the leader; its task is cancelled when the leadership is lost.
+    /// - Throws: `HoldfastError` with `logUnavailable` if no etcd member responds during the campaign;
+    ///   `invalidConfiguration` for an invalid name; the errors of `body`, except for the `CancellationError` that a
+    ///   lost leadership causes.
     public func lead(as member: String, _ body: @escaping @Sendable (Leadership) async throws -> Void) async throws {
         let name = try Self.checked(member)
         let held = try await campaign(name)
         let result = await serve(held, Leadership(member: name, token: held.election.token), body)
-        // In a new task, because this one may be cancelled: the next leader should not have to wait for the lease to
-        // expire.
+        // Revoke in a new task, because this one may be cancelled, and the next leader should not have to wait for the
+        // lease to expire.
         await Task { _ = await revoke(held.lease) }.value
         try result.get()
     }
@@ -104,9 +105,9 @@ extension EtcdLog {
         }
     }
 
-    /// Revokes a lease, which deletes the election's key; false if no member answers.
+    /// Revokes a lease, which deletes the election key; returns false if no member responds.
     ///
-    /// Then the lease expires, or this member revokes it when it campaigns again.
+    /// In that case, the lease either expires or is revoked when this member next campaigns.
     @discardableResult
     private func revoke(_ lease: Int64) async -> Bool {
         let request = WireLeaseRevokeRequest.with { $0.id = lease }

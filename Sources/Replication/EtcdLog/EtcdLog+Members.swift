@@ -8,7 +8,8 @@ internal import SwiftProtobuf
 extension EtcdLog {
     /// Publishes this member's report to the others.
     ///
-    /// Costs a read and a transaction. An older report that was delayed on its way cannot replace this one.
+    /// The call costs one read and one transaction. An older report that was delayed in transit cannot overwrite this
+    /// one.
     ///
     /// - Throws: `HoldfastError`, with `logUnavailable` or `outcomeUnknown`; `invalidConfiguration` for an invalid
     ///   name.
@@ -19,8 +20,8 @@ extension EtcdLog {
 
     /// The last report of each member, sorted by name.
     ///
-    /// - Throws: `HoldfastError` with `logUnavailable`; `damaged` if a report cannot be read. Do not trim then: it is
-    ///   unknown which entries that member still needs.
+    /// - Throws: `HoldfastError` with `logUnavailable`; `damaged` if a report cannot be decoded. Do not trim the log in
+    ///   that case, because it is unknown which entries that member still needs.
     public func members() async throws(HoldfastError) -> [MemberReport] {
         var rows: [WireKeyValue] = []
         do {
@@ -49,7 +50,7 @@ extension EtcdLog {
         }
     }
 
-    /// Publishes the manifest of a snapshot; has no effect if the published one is as new or newer.
+    /// Publishes the manifest of a snapshot, unless one with the same or a higher index is already published.
     ///
     /// - Throws: `HoldfastError`, with `logUnavailable` or `outcomeUnknown`; `damaged` if the published manifest
     ///   cannot be read.

@@ -7,19 +7,20 @@ internal import SwiftProtobuf
 extension EtcdLog {
     /// Appends a command to the log.
     ///
-    /// Costs one transaction, which puts the entry's key and `head` if the entry's key does not exist. If a member does
-    /// not answer within ``EtcdConfiguration/attemptTimeout``, the next member gets the same transaction. If the first
-    /// attempt was executed after all, the retry finds the entry. Retries end after ``EtcdConfiguration/callTimeout``.
-    /// A command whose entry was trimmed is put again at a new index; the state machine does not execute it twice.
+    /// The call costs one transaction, which writes the entry's key and `head` only if the entry's key does not exist.
+    /// That makes it idempotent: if a member does not respond within ``EtcdConfiguration/attemptTimeout``, the same
+    /// transaction is sent to the next member, and finds the entry if the first attempt succeeded after all. Retries
+    /// stop after ``EtcdConfiguration/callTimeout``. A command whose entry has been trimmed is appended again at a new
+    /// index, and the state machine deduplicates it.
     ///
     /// - Parameters:
     ///   - command: At most ``ReplicationLimits/commandBytesMax`` bytes.
     ///   - id: The command's identity; a retry uses the same one.
     ///   - leadership: If given, the transaction also checks that this leadership is still held.
-    /// - Returns: The index: the revision at which the entry was put.
-    /// - Throws: `HoldfastError`, with `outcomeUnknown` if an attempt may have reached a member and none was
-    ///   answered; `logUnavailable` if no attempt reached a member, if each was refused, or if etcd's space is used up
-    ///   and the entry does not exist; `notLeader`; `tooLarge`.
+    /// - Returns: The entry's index, which is the etcd revision at which it was written.
+    /// - Throws: `HoldfastError`, with `outcomeUnknown` if an attempt may have reached a member but none got a
+    ///   response; `logUnavailable` if no attempt reached a member, if every attempt was refused, or if etcd is out of
+    ///   space and the entry does not exist; `notLeader` if `leadership` was lost; `tooLarge`.
     public func propose(
         _ command: [UInt8],
         as id: ProposalID,
@@ -67,11 +68,11 @@ extension EtcdLog {
         throw HoldfastError(code: .notLeader, message: "Another member leads, or none. Nothing was proposed.")
     }
 
-    /// Finds out whether etcd executed a transaction although it answered NOSPACE.
+    /// Determines whether etcd executed a transaction even though it responded with NOSPACE.
     ///
-    /// etcd sends this answer before it proposes a transaction, when it skips one because of the alarm, and for the
-    /// transaction that it has just executed with the last bytes. If the entry does not exist, and no entry newer than
-    /// this call can have been trimmed, the transaction was not executed.
+    /// etcd returns this error in three cases: before it proposes a transaction, when it skips one because the alarm is
+    /// active, and after it has executed the one that exhausted the quota. If the entry does not exist, and no entry
+    /// newer than this call can have been trimmed, the transaction was not executed.
     private func indexDespiteNoSpace(
         _ key: Key,
         _ before: Int64,

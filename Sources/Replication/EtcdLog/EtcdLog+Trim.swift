@@ -13,19 +13,19 @@ extension EtcdLog {
 
     /// Deletes the entries up to `index`.
     ///
-    /// First, the key `trimmed` records that entries up to `index` may be deleted. Then the entries are deleted, one
-    /// page of keys at a time, in transactions that check that no key of the page was put after `index`. Finally, etcd
-    /// compacts at `index + 1`. It cannot compact later, because a reader that has read up to `index` starts its watch
-    /// there. So the deleted entries take up space until the next trim compacts them. etcd reuses that space;
-    /// ``defragment()`` returns it to the disk.
+    /// The call first records in the key `trimmed` that entries up to `index` may be deleted. It then deletes them one
+    /// page at a time, in transactions that check that none of the keys was written after `index`. Finally, it compacts
+    /// etcd's history at revision `index + 1`. It cannot compact further, because a reader that has reached `index`
+    /// starts its watch at that revision. The deleted entries therefore occupy space until the next trim compacts them.
+    /// etcd then reuses the space, and ``defragment()`` returns it to the file system.
     ///
-    /// Several members may call this at once, and again after an error. An index beyond the last entry means the last
-    /// entry.
+    /// The call is idempotent: several members may make it at once, and it can be retried after an error. An index
+    /// beyond the end of the log is treated as the last index.
     ///
-    /// - Throws: `HoldfastError`, with `outcomeUnknown` or `logUnavailable`. If etcd's space is used up, the key
-    ///   `trimmed` cannot be written, and the call throws `logUnavailable`. Before that, it compacts everything that
-    ///   earlier trims deleted. So ``defragment()`` and the end of the alarm make room for a new trim. Readers that are
-    ///   behind then read the entries from their keys.
+    /// - Throws: `HoldfastError`, with `outcomeUnknown` or `logUnavailable`. If etcd is out of space, the key `trimmed`
+    ///   cannot be written. The call then compacts everything that earlier trims deleted, and throws `logUnavailable`;
+    ///   lagging readers fall back to reading entries from their keys. To make room for the next trim, call
+    ///   ``defragment()`` and disarm etcd's alarm.
     public func trim(through index: UInt64) async throws(HoldfastError) {
         let limit = min(index, try await barrier())
         guard limit > 0 else { return }
@@ -102,9 +102,8 @@ extension EtcdLog {
 
     /// Defragments the members at the configured endpoints, one after the other.
     ///
-    /// This returns the compacted space to their disks.
-    /// A member does not answer while it defragments, which takes some seconds per GiB. Call this rarely, and never
-    /// twice at once.
+    /// Defragmentation returns the space that compaction has freed to the file system. A member does not respond while
+    /// it is being defragmented, which takes a few seconds per GiB. Call this rarely, and never concurrently.
     ///
     /// - Throws: `HoldfastError` with `logUnavailable`, which names the member that failed. The members before it are
     ///   defragmented, those after it are not.
@@ -114,8 +113,8 @@ extension EtcdLog {
                 _ = try await cluster.attempt(connection, Self.defragmentTimeout) { connection, call in
                     try await connection.call(.defragment, WireDefragmentRequest(), call)
                 }
-                // This read succeeds once a majority answers the member. So it takes part again before the next one
-                // starts.
+                // This linearizable read succeeds only once the member can reach a quorum, so it has rejoined before
+                // the next member is defragmented.
                 let read = WireRangeRequest.with { $0.key = Data(keys.head.bytes) }
                 _ = try await cluster.attempt(connection, Self.defragmentTimeout) { connection, call in
                     try await connection.call(.range, read, call)

@@ -13,7 +13,8 @@ extension EtcdLog {
     /// Returns if etcd takes writes now.
     ///
     /// Reads can go on while it refuses each write, for example when its space is used up. So this sends a transaction
-    /// that could write, although its condition never holds: it needs everything that a write needs, and changes nothing.
+    /// that could write, although its condition never holds: it needs everything that a write needs, and changes
+    /// nothing.
     ///
     /// - Throws: `HoldfastError` with `logUnavailable`, and the reason.
     package func checkWrites() async throws(HoldfastError) {

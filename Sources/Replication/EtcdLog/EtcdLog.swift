@@ -8,19 +8,19 @@ internal import Platform
 
 /// A replicated log on an etcd cluster.
 ///
-/// Each entry is a key. One transaction puts it together with the key `head`, and the revision of that transaction is
-/// the entry's index. The indices have gaps, because reports, leases and deletions also raise etcd's revision. Entries
-/// have no terms.
+/// Each entry is stored under its own key. One transaction writes that key together with the key `head`, and the
+/// transaction's revision is the entry's index. Indices have gaps, because reports, leases and deletions also advance
+/// etcd's revision. Entries have no terms.
 ///
-/// The log trusts etcd, and does not verify its answers. If others use the cluster, give the log its own user and
-/// prefix. If others can reach the network, set ``EtcdConfiguration/tls``.
+/// The log trusts etcd, and does not verify its responses. On a shared cluster, give the log its own user and prefix.
+/// On an untrusted network, set ``EtcdConfiguration/tls``.
 ///
-/// The log connects at the first call. End it with ``close()``. If it is created on an event loop of SwiftNIO, its
-/// connections use that loop.
+/// The log connects on first use; call ``close()`` when you have finished with it. If it is created on a SwiftNIO event
+/// loop, its connections use that loop.
 public final class EtcdLog: ReplicatedLog {
     let cluster: Cluster
     let keys: LogKeys
-    /// The lease of an ended leadership that could not be revoked, because no member answered.
+    /// The lease of a past leadership that could not be revoked because no member responded.
     let unrevoked = Lock<Int64?>(nil)
 
     /// Creates a log; it connects at the first call.
@@ -34,13 +34,14 @@ public final class EtcdLog: ReplicatedLog {
         keys = LogKeys(prefix: configuration.prefix)
     }
 
-    /// The identity of the log: the cluster's ID, and 16 random bytes that were drawn when the log was created.
+    /// Returns the log's identity, which is etcd's cluster ID followed by 16 random bytes.
     ///
-    /// The ID alone is not enough: etcd derives it from the members' addresses, so a cluster that is recreated at the
-    /// same addresses has the same ID. The first call of any member draws the bytes and writes them.
+    /// The cluster ID alone is not enough: etcd derives it from the members' addresses, so a cluster that is recreated
+    /// at the same addresses has the same ID. The first member to make this call generates the random bytes and stores
+    /// them.
     ///
-    /// `lastIndex` is the index of the last entry, not etcd's revision. The revision rises with each report, even in a
-    /// cluster that was restored from an older state.
+    /// `lastIndex` is the index of the last entry, not etcd's revision. The revision advances with every report, so it
+    /// would hide that the cluster had been restored from an older state.
     public func identity() async throws(HoldfastError) -> LogIdentity {
         let drawn = SessionID(index: .random(in: 0...(.max)), nonce: .random(in: 0...(.max))).description
         let kept = try await update(keys.logID, isWrite: false) { current in current == nil ? Array(drawn.utf8) : nil }
@@ -50,9 +51,10 @@ public final class EtcdLog: ReplicatedLog {
         return LogIdentity(cluster: Election.bytes(kept.header.clusterID) + bytes, lastIndex: try await barrier())
     }
 
-    /// The index of the last entry: a member that has applied it sees everything that was proposed before this call.
+    /// Returns the index of the last entry, which serves as the read index.
     ///
-    /// Costs one linearizable read.
+    /// A member that has applied this index sees every entry that was committed before the call. The call costs one
+    /// linearizable read.
     public func barrier() async throws(HoldfastError) -> UInt64 {
         let reply = try await read(keys.head, keysOnly: true)
         return reply.kvs.first.map { UInt64(max($0.modRevision, 0)) } ?? 0

@@ -3,9 +3,9 @@ internal import NIOCore
 
 /// Takes the PINGs of a member out of the bytes that it sends, and answers them late.
 ///
-/// etcd sends a PING with a request that it reads, to estimate the bandwidth, unless an earlier one is not answered yet.
-/// The gRPC library takes 200 PINGs in 30 seconds for an attack, and ends the connection. It has no setting for that, and
-/// etcd has none that stops the PINGs.
+/// etcd sends a PING with a request that it reads, to estimate the bandwidth, unless an earlier one is not answered
+/// yet. The gRPC library takes 200 PINGs in 30 seconds for an attack, and ends the connection. It has no setting for
+/// that, and etcd has none that stops the PINGs.
 struct PingDecoder: ByteToMessageDecoder {
     typealias InboundOut = ByteBuffer
 
