@@ -2,11 +2,11 @@ private import Platform
 public import RaftApply
 public import ReplayStore
 
-/// A replicated log in the memory of this process, for tests, with faults on demand.
+/// An in-memory replicated log with fault injection, for tests.
 ///
-/// It writes nothing to disk and replicates nothing. It keeps the promises of ``ReplicatedLog``, and as little more as
-/// possible: if a test asks for it, it does what a real engine may do to its clients, chosen by a seed. Test with a
-/// real engine too.
+/// It writes nothing to disk and replicates nothing. It meets the contract of ``ReplicatedLog``, and deliberately
+/// guarantees as little else as possible. With ``Faults``, it loses, duplicates and reorders proposals as a real engine
+/// may, driven by a seeded random number generator. Test with a real engine too.
 public final class MemoryLog: ReplicatedLog {
     /// The faults, each as a probability from 0 to 1.
     public struct Faults: Sendable, Hashable {
@@ -16,11 +16,11 @@ public final class MemoryLog: ReplicatedLog {
         public var unknownAndLost = 0.0
         /// A proposal is added a second time, at another index, after some other proposals.
         public var doubled = 0.0
-        /// A proposal waits until later ones have been added.
+        /// A proposal is delayed until later ones have been added, and its caller gets an unknown outcome.
         public var overtaken = 0.0
         /// An entry is delivered again before the next one.
         public var redelivered = 0.0
-        /// A delivery ends early, and the next one continues.
+        /// A batch of entries is split across several deliveries.
         public var split = 0.3
 
         /// No faults, but deliveries are still split.
@@ -77,12 +77,12 @@ public final class MemoryLog: ReplicatedLog {
         self.state = state
     }
 
-    /// A connection of another member to the same log, which is closed separately.
+    /// Opens another connection to the same log, for another member; each connection is closed separately.
     public func connect() -> MemoryLog { MemoryLog(cluster, state) }
 
     // MARK: Control by a test
 
-    /// The faults from this moment on.
+    /// The faults to inject; a change takes effect at once.
     public var faults: Faults {
         get { state.withLock { $0.faults } }
         set { state.withLock { $0.faults = newValue } }
@@ -103,7 +103,7 @@ public final class MemoryLog: ReplicatedLog {
         set { state.withLock { $0.refusesTrims = newValue } }
     }
 
-    /// Whether the log delivers no entries, as if the member read them slowly.
+    /// Whether the log withholds deliveries, which simulates members that read slowly.
     public var holdsDeliveries: Bool {
         get { state.withLock { $0.holdsDeliveries } }
         set {
@@ -275,7 +275,7 @@ public final class MemoryLog: ReplicatedLog {
         return state.withLock { $0.snapshot }
     }
 
-    /// Waits until no other member leads, then runs `body` as the leader until ``endLeadership()``.
+    /// Waits until there is no leader, and then runs `body` as the leader until it returns or the leadership ends.
     public func lead(as member: String, _ body: @escaping @Sendable (Leadership) async throws -> Void) async throws {
         while !Task.isCancelled {
             try check()

@@ -2,9 +2,9 @@ internal import ReplayStore
 
 /// A rule that the conformance suites check; the article "Plug into your Raft" explains each.
 public enum ConformanceRule: Int, Sendable, Hashable, CaseIterable {
-    /// Entries come in order, and an index never has two commands.
+    /// Entries are delivered in order, and an index never has two different commands.
     case entries = 1
-    /// An entry may come again.
+    /// An entry may be delivered more than once.
     case repetition
     /// A command is executed once, however often it is proposed.
     case retries
@@ -12,25 +12,25 @@ public enum ConformanceRule: Int, Sendable, Hashable, CaseIterable {
     case effects
     /// A refusal is an outcome, and an invalid command stops the replica.
     case refusals
-    /// A snapshot replaces an older state, and only this.
+    /// A snapshot replaces an older state, but never a newer one.
     case snapshots
-    /// The log may forget entries that the members do not need.
+    /// The log may delete entries that the members no longer need.
     case trimming
-    /// A linearizable read has everything that was acknowledged before it.
+    /// A linearizable read reflects everything that was acknowledged before it began.
     case reads
-    /// One member leads, and a replaced leader changes nothing.
+    /// There is one leader at a time, and a deposed leader cannot change the state.
     case leadership
-    /// A large command has several entries.
+    /// A large command is split across several entries.
     case parts
-    /// Members compare their states.
+    /// Members compare digests of their states to detect divergence.
     case digests
     /// An unknown command stops the replica.
     case versions
-    /// A member notices that its log was replaced.
+    /// A member detects that its log has been replaced.
     case identity
-    /// A member that starts again has its state, and gets the entries that it has lost.
+    /// A restarted member keeps its durable state, and receives the entries that it has lost again.
     case restarts
-    /// Calls end, and are executed once, while the engine changes its leader.
+    /// Calls complete, and are executed once, while the engine changes its leader.
     case outages
 }
 

@@ -17,8 +17,8 @@ public struct ConformanceCommand: Sendable, Hashable {
 
 /// The commands of a state machine that a conformance suite applies.
 ///
-/// The suite treats the machine as a counter: each execution of a step changes its value by exactly one. So the suite
-/// notices a command that is executed twice, or never.
+/// The suite treats the state machine as a counter, whose value changes by exactly one each time ``step`` is executed.
+/// That is how it detects a command that is executed twice or not at all.
 public protocol ConformanceCommands: Sendable {
     /// The commands that the suite applies first, before any step.
     var setUp: [ConformanceCommand] { get }

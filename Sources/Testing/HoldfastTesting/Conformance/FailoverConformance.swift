@@ -67,7 +67,7 @@ public struct FailoverConformanceCommands: ConformanceCommands {
         Self.command(.acknowledge(Self.counted, through: .max - 1, batch: nil, ifEpoch: nil))
     }
 
-    /// Appends one write, which changes the value by one too, but upwards.
+    /// Appends one write of `bytes` bytes, which increases the value by one, whereas ``step`` decreases it.
     public func large(_ bytes: Int) -> ConformanceCommand? {
         Self.command(Self.append(Self.writes(1...1, bytes, incarnation: 9), to: [Self.counted]))
     }

@@ -4,13 +4,14 @@ internal import Platform
 public import RaftApply
 internal import ReplayStore
 
-/// A consensus engine in the memory of this process that calls back, for tests.
+/// An in-memory, callback-based consensus engine for tests.
 ///
-/// It has three members at most, does what real engines do, and promises no more than they. It has entries of its own.
-/// A member that does not lead learns only with the next entry that an entry is committed. At each start, a member restores
-/// its last snapshot, and hands over the later entries again.
+/// It supports up to three members, and imitates the behaviour of real engines that an integration must tolerate. Its
+/// log contains internal entries, so the delivered indices have gaps. A follower learns that an entry is committed only
+/// when the next entry arrives. On every start, a member restores its last snapshot and redelivers the entries after
+/// it.
 public final class MemoryEngine: PluggedCluster {
-    /// The functions that a member calls.
+    /// The callbacks through which a member drives its state machine.
     public struct Callbacks: Sendable {
         let apply: @Sendable ([UInt8], UInt64) -> Void
         let snapshot: @Sendable (String) throws -> Void
@@ -19,9 +20,9 @@ public final class MemoryEngine: PluggedCluster {
         /// Creates callbacks.
         ///
         /// - Parameters:
-        ///   - apply: Takes an entry and its index.
+        ///   - apply: Receives a committed entry and its index.
         ///   - snapshot: Writes the state into a file.
-        ///   - restore: Replaces the state by that in a file.
+        ///   - restore: Replaces the state with the snapshot in a file.
         public init(
             apply: @escaping @Sendable ([UInt8], UInt64) -> Void,
             snapshot: @escaping @Sendable (String) throws -> Void,
@@ -60,7 +61,7 @@ public final class MemoryEngine: PluggedCluster {
     private let directory: TemporaryDirectory
     private let state: Lock<State>
 
-    /// Creates an engine with an empty log; `faults` can lose, double and delay proposals.
+    /// Creates an engine with an empty log; `faults` can lose, duplicate and delay proposals.
     public init(seed: UInt64 = 1, faults: MemoryLog.Faults = .none) throws {
         self.faults = faults
         directory = try TemporaryDirectory()
@@ -90,7 +91,7 @@ public final class MemoryEngine: PluggedCluster {
         handOver()
     }
 
-    /// Starts a member, and connects it with a plug.
+    /// Starts a member, and connects it to a plug.
     public func start(_ member: Int, _ plug: RaftPlug) async throws {
         let callbacks = Callbacks(
             apply: { plug.apply($0, at: $1) },
@@ -101,7 +102,7 @@ public final class MemoryEngine: PluggedCluster {
         plug.connect { try await self.propose($0) }
     }
 
-    /// Stops a member, after its last callback.
+    /// Stops a member, and waits for its last callback to return.
     public func stop(_ member: Int) async throws {
         let stopped = state.withLock { state in
             defer { state.elect() }
@@ -111,7 +112,7 @@ public final class MemoryEngine: PluggedCluster {
         await withCheckedContinuation { waiting in stopped.thread.async { waiting.resume() } }
     }
 
-    /// Forgets the snapshot of a stopped member.
+    /// Discards the snapshot of a stopped member.
     public func wipe(_ member: Int) async throws { state.withLock { $0.snapshots[member] = nil } }
 
     /// Makes another running member the leader.
@@ -130,8 +131,8 @@ public final class MemoryEngine: PluggedCluster {
 
     /// Adds an entry to the log; any member can call this.
     ///
-    /// - Throws: `HoldfastError` with `logUnavailable` if no majority of the members runs, and another error if a fault
-    ///   leaves it open whether the entry is in the log.
+    /// - Throws: `HoldfastError` with `logUnavailable` if no quorum is running, or another error if an injected fault
+    ///   makes the outcome unknown.
     public func propose(_ entry: [UInt8]) async throws {
         let isKnown = try state.withLock { state throws -> Bool in
             guard state.hasMajority else {
@@ -180,7 +181,7 @@ public final class MemoryEngine: PluggedCluster {
         guard let running else { return }
         let path = directory.appending("snapshot-\(number)")
         try await withCheckedThrowingContinuation { (waiting: CheckedContinuation<Void, any Error>) in
-            // On another thread than the entries, which go on.
+            // Use a separate queue, so that entries continue to be applied during the snapshot.
             DispatchQueue(label: "snapshot").async {
                 waiting.resume(with: Result { try running.callbacks.snapshot(path) })
             }

@@ -3,7 +3,7 @@ internal import ReplayStore
 
 /// A consensus engine with three members, which ``RaftPlugConformance`` starts and stops.
 public protocol PluggedCluster: Sendable {
-    /// Starts a member, connects its callbacks with the plug, and the plug with the engine.
+    /// Starts a member, forwards its callbacks to the plug, and connects the plug to the engine.
     ///
     /// A member that was stopped continues with the data on its disk.
     func start(_ member: Int, _ plug: RaftPlug) async throws
@@ -11,15 +11,15 @@ public protocol PluggedCluster: Sendable {
     func stop(_ member: Int) async throws
     /// Deletes the data of a stopped member, so that it starts as an empty one.
     func wipe(_ member: Int) async throws
-    /// Makes a running member write a snapshot, and delete the entries before it.
+    /// Makes a running member write a snapshot and truncate its log up to that snapshot.
     func takeSnapshot(_ member: Int) async throws
     /// Makes another running member the engine's leader.
     func changeLeader() async throws
-    /// Ends the engine, after the case.
+    /// Shuts the engine down at the end of a test case.
     func end() async
 }
 
-/// Test cases for the code that connects an engine with a ``RaftPlug``.
+/// A conformance suite for the code that connects an engine to a ``RaftPlug``.
 ///
 /// ```swift
 /// @Test(arguments: conformance.cases) func conforms(case: ConformanceCase) async throws { try await `case`.run() }
@@ -30,7 +30,7 @@ public struct RaftPlugConformance: Sendable {
 
     /// Creates the suite.
     ///
-    /// - Parameter start: Creates an engine with an empty log and no running member; each case calls it for one of its own.
+    /// - Parameter start: Creates an engine with an empty log and no running members; it is called once per test case.
     public init(start: @escaping @Sendable () async throws -> any PluggedCluster) {
         self.init(secondsMax: ConformanceWrites.secondsMax, start: start)
     }

@@ -7,7 +7,7 @@ import ReplayStore
 /// @Test(arguments: conformance.cases) func conforms(case: ConformanceCase) async throws { try await `case`.run() }
 /// ```
 public struct ReplicatedLogConformance: Sendable {
-    /// The engine of one case.
+    /// The engine that one test case runs against.
     public struct Cluster: Sendable {
         let connect: @Sendable () async throws -> any ReplicatedLog
         let changeLeader: @Sendable () async throws -> Void
@@ -17,9 +17,9 @@ public struct ReplicatedLogConformance: Sendable {
         ///
         /// - Parameters:
         ///   - connect: Connects another member; the case closes the connection.
-        ///   - changeLeader: Makes another member of the engine its leader, for example by stopping and starting one. By
-        ///     default, the cases run without this.
-        ///   - end: Ends the engine, after the case.
+        ///   - changeLeader: Forces a change of the engine's leader, for example by restarting it. By default, the
+        ///     cases run without leader changes.
+        ///   - end: Shuts the engine down at the end of the test case.
         public init(
             connect: @escaping @Sendable () async throws -> any ReplicatedLog,
             changeLeader: @escaping @Sendable () async throws -> Void = {},
@@ -32,7 +32,7 @@ public struct ReplicatedLogConformance: Sendable {
 
     /// Creates the suite.
     ///
-    /// - Parameter start: Starts an engine with an empty log; each case calls it for one of its own.
+    /// - Parameter start: Starts an engine with an empty log; it is called once per test case.
     public init(start: @escaping @Sendable () async throws -> Cluster) {
         self.init(secondsMax: ConformanceWrites.secondsMax, start: start)
     }
@@ -41,10 +41,10 @@ public struct ReplicatedLogConformance: Sendable {
         (self.secondsMax, self.start) = (secondsMax, start)
     }
 
-    /// Creates the suite for engines that need no end.
+    /// Creates the suite for an engine that needs no teardown.
     ///
-    /// - Parameter fresh: Creates an empty log, and returns a closure that connects another member to it. Each case
-    ///   calls it for a log of its own, and closes the connections.
+    /// - Parameter fresh: Creates an empty log, and returns a closure that connects a member to it. It is called once
+    ///   per test case, and the case closes its connections.
     public init(
         fresh: @escaping @Sendable () async throws -> @Sendable () async throws -> any ReplicatedLog
     ) { self.init { Cluster(connect: try await fresh()) } }

@@ -17,8 +17,8 @@ public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Con
     ///
     /// - Parameters:
     ///   - commands: The machine's commands.
-    ///   - open: Opens the machine in the directory at a path, or creates one there that has applied nothing. All
-    ///     machines of one suite apply the same log.
+    ///   - open: Opens the state machine in the given directory, or creates an empty one there. All state machines of
+    ///     one suite apply the same log.
     public init(_ commands: Commands, open: @escaping @Sendable (_ path: String) async throws -> Machine) {
         self.commands = commands
         opening = open

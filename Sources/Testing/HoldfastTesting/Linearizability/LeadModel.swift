@@ -1,15 +1,15 @@
 public import RegionFailover
 public import ReplayStore
 
-/// The acting primary and the epoch of one deployment, for a ``LinearizabilityChecker``.
+/// A sequential model of a deployment's acting primary and epoch, for a ``LinearizabilityChecker``.
 ///
 /// Each change of the acting primary raises the epoch by exactly one, and each epoch has one acting primary.
 ///
-/// The model does not know whether a region is healthy, has received everything or is in a tier. Of refusals for such
-/// reasons it checks only what they say about the acting primary. The outcome of a promotion names the chosen region.
-/// If that outcome is unknown, the state contains every possible region until a later outcome names one.
+/// The model does not track a region's health, replication lag or tier. For a refusal on such grounds, it checks only
+/// what the refusal implies about the acting primary. The outcome of a promotion names the chosen region; if that
+/// outcome is unknown, the state keeps every candidate until a later outcome identifies one.
 ///
-/// A promotion that the controller decides by itself is a change too: add it to the history as an operation of unknown
+/// An automatic failover also changes the primary. Either add it to the history as an operation with an unknown
 /// outcome, or switch automatic failover off.
 public struct LeadModel: SequentialModel {
     /// The calls that the model knows.
@@ -22,23 +22,23 @@ public struct LeadModel: SequentialModel {
         case read
     }
 
-    /// The possible answers.
+    /// The possible responses.
     public enum Outcome: Hashable, Sendable {
         /// The acting primary changed: the new epoch, and its acting primary.
         case changed(epoch: UInt64, primary: RegionID)
         /// The current epoch and acting primary.
         case lead(epoch: UInt64, primary: RegionID)
-        /// Nothing changed, because the current epoch is this one and not the expected one.
+        /// Nothing changed, because the current epoch, which is the associated value, is not the expected one.
         case staleEpoch(UInt64)
         /// Nothing changed, for another reason.
         case refused(HoldfastError.Code)
     }
 
-    /// The epoch, and the regions that may lead in it.
+    /// The epoch, and the regions that could be its primary.
     public struct State: Hashable, Sendable {
         /// The epoch.
         public internal(set) var epoch: UInt64
-        /// One bit for each region that may lead; a single bit unless an outcome is unknown.
+        /// One bit for each region that could be the primary; a single bit unless an outcome is unknown.
         var candidates: UInt64
     }
 
@@ -49,7 +49,7 @@ public struct LeadModel: SequentialModel {
 
     /// Creates a model.
     ///
-    /// It traps for more than 64 regions, and for a `primary` that is none of them.
+    /// Traps if there are more than 64 regions, or if `primary` is not one of them.
     ///
     /// - Parameters:
     ///   - regions: The regions of the deployment, at most 64.
@@ -120,7 +120,7 @@ public struct LeadModel: SequentialModel {
         }
     }
 
-    /// A state; nil if no region may lead in it.
+    /// Builds a state; nil if no candidate for the primary remains.
     private func lead(_ epoch: UInt64, _ candidates: UInt64) -> State? {
         candidates == 0 ? nil : State(epoch: epoch, candidates: candidates)
     }

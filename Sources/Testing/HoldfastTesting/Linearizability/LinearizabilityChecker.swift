@@ -1,7 +1,7 @@
 /// Checks whether a history of concurrent calls is linearizable.
 ///
-/// It is if each call can get one moment between its invocation and its return, so that a ``SequentialModel`` gives the
-/// same answers in the order of these moments.
+/// A history is linearizable if each call can be assigned a linearization point between its invocation and its return,
+/// such that a ``SequentialModel`` that executes the calls in that order produces the same responses.
 ///
 /// ```swift
 /// let checker = LinearizabilityChecker(QueueModel())
@@ -13,30 +13,30 @@
 /// linearizability checking via P-compositionality", 2015). Porcupine is a well-known implementation of the same
 /// papers, in Go.
 ///
-/// The problem is NP-complete (Gibbons and Korach, 1997), so the number of steps is limited. Each step asks the model
-/// once.
+/// The problem is NP-complete (Gibbons and Korach, 1997), so the search has a budget of steps. Each step evaluates the
+/// model once.
 ///
-/// If outcomes contain positions, hardly more than one order is possible, and the steps grow with the operations and
-/// the clients. For 20,000 operations on one queue with ``QueueModel``, a search took 116,000 steps with 8 calls in
-/// flight, 248,000 with 16 and 618,000 with 32. It took twice as many if the fault was in one of the last operations.
+/// If outcomes contain queue positions, they almost determine the order, and the cost grows with the numbers of
+/// operations and clients. For 20,000 operations on one queue with ``QueueModel``, a search took 116,000 steps with 8
+/// calls in flight, 248,000 with 16 and 618,000 with 32. It took twice as many if the violation was in one of the last
+/// operations.
 ///
-/// Unknown outcomes cost more. With one of a hundred unknown, after ``UnknownAppends``, a search took 160,000 to
-/// 221,000 steps with 8 calls in flight, 481,000 to 896,000 with 16, and 4,000,000 to 9,200,000 with 32. A bad history
-/// with a hundred unknown outcomes often stays undecided, because the search would have to try each set of them. So
-/// keep outcomes known in long histories, or keep histories with unknown outcomes short. Do not treat `undecided` as a
-/// success.
+/// Unknown outcomes are more expensive. With 1 % of the outcomes unknown, and after ``UnknownAppends``, a search took
+/// 160,000 to 221,000 steps with 8 calls in flight, 481,000 to 896,000 with 16, and 4,000,000 to 9,200,000 with 32. A
+/// non-linearizable history with a hundred unknown outcomes often remains undecided, because the search would have to
+/// try every subset of them. Avoid unknown outcomes in long histories, and do not treat `undecided` as a success.
 public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
     /// The model of the object.
     public let model: Model
-    /// The most steps for each partition.
+    /// The maximum number of search steps for each partition.
     public let stepsMax: Int
 
     /// Creates a checker.
     ///
     /// - Parameters:
     ///   - model: The model of the object.
-    ///   - stepsMax: The most steps for each partition. Each step that the model allows takes about 100 bytes of memory
-    ///     until the partition is done.
+    ///   - stepsMax: The maximum number of search steps for each partition. Each step that the model accepts uses about
+    ///     100 bytes of memory until the partition has been checked.
     public init(_ model: Model, stepsMax: Int = 10_000_000) {
         precondition(stepsMax > 0, "a search of at most \(stepsMax) steps finds nothing")
         self.model = model
@@ -45,10 +45,10 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
 
     /// Checks a history.
     ///
-    /// - Parameter history: Its operations, in any order. Leave out each operation that was refused for a reason that
-    ///   the model does not know: it changed nothing.
-    /// - Returns: The verdict on all partitions. A violation takes precedence over an undecided partition. A violation
-    ///   is certain: there is no order.
+    /// - Parameter history: The operations, in any order. Omit operations that were refused for a reason that the model
+    ///   does not cover, since they changed nothing.
+    /// - Returns: The verdict for all partitions. A violation takes precedence over an undecided partition, and is
+    ///   definitive: no linearization exists.
     public func check(_ history: [Operation<Model.Call, Model.Outcome>]) -> LinearizabilityReport {
         var partitions: [Model.Partition: [Int]] = [:]
         var names: [Model.Partition] = []
@@ -109,17 +109,17 @@ public struct LinearizabilityReport: Sendable, Hashable {
     public var verdict = LinearizabilityVerdict.linearizable
     /// How many partitions the history has.
     public var partitions: Int
-    /// How often the search asked the model.
+    /// The number of times that the search evaluated the model.
     public var steps = 0
 }
 
 /// Whether a history is linearizable.
 public enum LinearizabilityVerdict: Sendable, Hashable, CustomStringConvertible {
-    /// Each partition has an order.
+    /// Every partition has a linearization.
     case linearizable
-    /// One partition has no order.
+    /// A partition has no linearization.
     case violation(LinearizabilityViolation)
-    /// The steps ran out in one partition, and no other partition has a violation.
+    /// The search exhausted its budget of steps in a partition, and found no violation in any other.
     case undecided(partition: String)
 
     /// The verdict as text.
@@ -132,22 +132,22 @@ public enum LinearizabilityVerdict: Sendable, Hashable, CustomStringConvertible 
     }
 }
 
-/// A partition of a history for which there is no order.
+/// A partition of a history that has no linearization.
 public struct LinearizabilityViolation: Sendable, Hashable, CustomStringConvertible {
     /// The name of the partition.
     public var partition: String
     /// The number of its operations.
     public var operations: Int
-    /// The longest order that was found, as indices into the history.
+    /// The longest linearizable prefix that was found, as indices into the history.
     ///
-    /// Only operations that are required to have happened count for its length.
+    /// Only operations that must have taken effect count towards its length.
     public var prefix: [Int]
-    /// The operations that are left, none of which can come next, as indices into the history.
+    /// The operations that were candidates to follow the prefix but cannot, as indices into the history.
     public var blocking: [Int]
-    /// The state at the end of the order, its last operations, and the operations that cannot follow, one per line.
+    /// The state after the prefix, its last operations, and the operations that cannot follow it, one per line.
     public var detail: String
 
-    /// The partition, the length of the order, and ``detail``.
+    /// The partition, the length of the prefix, and ``detail``.
     public var description: String {
         "partition \(partition): an order of \(prefix.count) of \(operations) operations, and no further\n\(detail)"
     }

@@ -3,18 +3,18 @@
 /// An operation with an outcome did happen. One without an outcome may have taken effect at any moment after its
 /// invocation, even long after its client gave up, or never.
 public struct Operation<Call: Hashable & Sendable, Outcome: Hashable & Sendable>: Hashable, Sendable {
-    /// The client's number, for people only: the search uses the times.
+    /// The client's number, which is only for display; the search uses the times.
     public let client: Int
     /// The call.
     public let call: Call
-    /// The answer; nil if it is unknown.
+    /// The response; nil if it is unknown.
     public let outcome: Outcome?
     /// The time just before the call, in nanoseconds of the history's clock.
     public let invoked: UInt64
-    /// The time just after the answer, in nanoseconds of the same clock.
+    /// The time just after the response, in nanoseconds of the same clock.
     ///
-    /// Nil if the client got no answer. The operation can have an outcome all the same, if that was found by other
-    /// means, as ``UnknownAppends`` does. Then it happened at any moment after ``invoked``.
+    /// It is nil if the client got no response. The operation can still have an outcome that was inferred by other
+    /// means, for example by ``UnknownAppends``. It may then have taken effect at any moment after ``invoked``.
     public let returned: UInt64?
 
     /// Creates an operation.

@@ -2,19 +2,19 @@ public import RegionFailover
 public import ReplayFormat
 public import ReplayStore
 
-/// The queues of a deployment, for a ``LinearizabilityChecker``, with one partition for each region.
+/// A sequential model of a deployment's queues for a ``LinearizabilityChecker``, with one partition per region.
 ///
-/// A queue takes each write once: an append of an identity that it has had is answered as a duplicate, even after the
-/// write has left. Positions count from 1 without gaps, in the order of the appends. Acknowledged and drained entries
-/// never come back.
+/// A queue deduplicates writes by identity, even after a write has left the queue. Positions start at 1 and have no
+/// gaps, in the order of the appends. Acknowledged and drained entries never reappear.
 ///
-/// The model covers queues without limits, from which no entry is dropped, parked, lost or retried. It expects a drain
-/// to take as many entries as were requested. A replicated controller returns at most 768 KiB at once, so use small
-/// writes. Leave a call out of the history if it was refused for another reason than `positionOutOfRange`, since it
-/// changed nothing. If a replica answers, read `statistics` with `linearizable` consistency.
+/// The model covers queues without limits, in which no entry is dropped, parked, lost or retried. It expects a drain to
+/// take as many entries as were requested, but a replicated controller returns at most 768 KiB at once, so use small
+/// writes. Omit a call from the history if it was refused for any reason other than `positionOutOfRange`, since it
+/// changed nothing. With a replicated controller, read `statistics` with `linearizable` consistency.
 ///
-/// A state is three numbers, however much was appended. Only the model that made it, and copies of that model, can read
-/// it. A model remembers every sequence of writes that it was asked about, so create a new one for each history.
+/// A state consists of three numbers, however much was appended. It refers to data in the model, so it is valid only
+/// with the model that created it, or with a copy of that model. A model retains every sequence of writes that it has
+/// evaluated, so create a new one for each history.
 public struct QueueModel: SequentialModel {
     /// The calls on a queue.
     public enum Call: Hashable, Sendable {
@@ -30,7 +30,7 @@ public struct QueueModel: SequentialModel {
         case read(RegionID)
     }
 
-    /// The possible answers.
+    /// The possible responses.
     public enum Outcome: Hashable, Sendable {
         /// The first position, the number of queued writes, and the indices of the duplicates in the call.
         case appended(first: UInt64, accepted: Int, duplicates: [Int])
@@ -177,7 +177,7 @@ extension QueueModel.Outcome {
 }
 
 extension QueueModel.Call: CustomStringConvertible {
-    /// The call as text; of many writes, only the first and the last.
+    /// The call as text, with a long list of writes abbreviated to the first and the last.
     public var description: String {
         switch self {
         case .append(let identities, let region): "append \(words(identities)) to \(region)"
@@ -193,7 +193,7 @@ extension QueueModel.Call: CustomStringConvertible {
 }
 
 extension QueueModel.Outcome: CustomStringConvertible {
-    /// The outcome as text; of many entries, only the first and the last.
+    /// The outcome as text, with a long list of entries abbreviated to the first and the last.
     public var description: String {
         switch self {
         case .appended(let first, let accepted, let duplicates):

@@ -1,7 +1,7 @@
-/// The behaviour of an object that serves one call after another, with which a concurrent history is compared.
+/// The sequential specification of an object, against which a concurrent history is checked.
 ///
-/// A model is a function: the same state, call and outcome always give the same result. If the object has a choice, the
-/// outcome must say what it chose, or the state must stand for all possibilities.
+/// A model must be deterministic: the same state, call and outcome always give the same result. If the object has a
+/// choice, either the outcome must reveal it, or the state must represent all the possibilities.
 public protocol SequentialModel: Sendable {
     /// Everything that later outcomes depend on.
     ///
@@ -9,7 +9,7 @@ public protocol SequentialModel: Sendable {
     associatedtype State: Hashable & Sendable
     /// The calls on the object.
     associatedtype Call: Hashable & Sendable
-    /// The possible answers.
+    /// The possible responses.
     associatedtype Outcome: Hashable & Sendable
     /// The part of the object that a call concerns; calls on different parts do not depend on each other.
     associatedtype Partition: Hashable & Sendable
@@ -19,8 +19,8 @@ public protocol SequentialModel: Sendable {
 
     /// The part of the object that a call concerns.
     ///
-    /// A history is linearizable exactly if each of its partitions is. So each partition is searched alone, which is
-    /// far cheaper.
+    /// A history is linearizable if and only if each of its partitions is, so the checker searches each partition
+    /// separately, which is far cheaper.
     func partition(of call: Call) -> Partition
 
     /// The state after a call.
@@ -28,12 +28,12 @@ public protocol SequentialModel: Sendable {
     /// - Parameters:
     ///   - state: The state before the call, which this model made.
     ///   - call: The call.
-    ///   - outcome: The answer; nil if it is unknown, so that any answer is allowed. Then return the state in which the
-    ///     call took effect, if it could: the search handles the other case.
-    /// - Returns: The state after the call; nil if the object cannot give this answer in that state.
+    ///   - outcome: The response; nil if it is unknown, in which case any response is allowed. For nil, return the
+    ///     state in which the call took effect, if it could have; the search covers the case in which it did not.
+    /// - Returns: The state after the call; nil if the object cannot give this response in that state.
     func step(_ state: State, _ call: Call, _ outcome: Outcome?) -> State?
 
-    /// Describes a state for people.
+    /// Returns a human-readable description of a state.
     func describe(_ state: State) -> String
 }
 

@@ -1,36 +1,36 @@
 public import RegionFailover
 public import ReplayFormat
 
-/// Finds the outcomes of unanswered appends from the entries that the queues had in the end.
+/// Infers the outcomes of appends that got no response from the final contents of the queues.
 ///
-/// Otherwise a search must guess for hundreds of appends whether they took effect, and does not finish. These rules
-/// never turn a good history into a bad one:
+/// Without this step, the search would have to guess whether each of hundreds of appends took effect, and would not
+/// finish. The following rules never make a linearizable history non-linearizable:
 ///
-/// - A write stays in its queue until a client acknowledges or drains it, and that client has received it. So an append
-///   whose writes are neither queued in the end nor were ever delivered has not taken effect, and no client can have
-///   seen an effect of it. It is removed.
-/// - A write that is found was appended by a call that named it. If only one call named it, that call took effect, and
-///   its writes have the positions that were found. It gets that outcome, but no return time: it may have taken effect
-///   at any moment after its invocation. That allows more orders than the true ones, and rejects no true one.
-/// - Several calls may name a write, as retries do. If one of them was answered that it queued the write, the
-///   unanswered ones can only be duplicates, which change nothing: they are removed. Otherwise any of them may have
-///   queued it: they stay unknown, and the search decides.
+/// - A write stays in its queue until a client acknowledges or drains it, and that client has received it. If an
+///   append's writes are neither queued at the end nor were ever delivered, it did not take effect, and no client can
+///   have observed it. It is removed from the history.
+/// - A write that is found must have been queued by a call that contained it. If there is only one such call, it took
+///   effect, with the positions that were found. It is given that outcome but no return time, because it may have taken
+///   effect at any moment after its invocation. This admits extra orders, but excludes no valid one.
+/// - Several calls may contain the same write, as retries do. If one of them reported that it queued the write, the
+///   calls without a response can only be duplicates, which change nothing, so they are removed. Otherwise, any of them
+///   may have queued it, so their outcomes remain unknown and the search decides.
 ///
-/// If only a part of an append is found, or its positions have gaps, it gets an outcome that no queue gives. An append
-/// is all or nothing, so the search then reports a bad history.
+/// Appends are atomic. If only part of an append is found, or if its positions have gaps, it is given an impossible
+/// outcome, so that the search reports a violation.
 public struct UnknownAppends: Sendable {
     /// The positions of all entries that are queued in the end or were ever delivered, for each region that was read.
     public var found: [RegionID: [WriteIdentity: UInt64]]
 
-    /// Creates a value that knows the found entries.
+    /// Creates a resolver from the entries that were observed.
     ///
     /// - Parameter found: The positions of all entries that are queued after the last operation of the history, or that
-    ///   were ever delivered, also by a drain. Every acknowledged entry must have been delivered. Leave out a region
-    ///   with a drain of unknown outcome, because the drained entries are missing here. Appends to regions that are not
-    ///   in `found` stay as they are.
+    ///   were ever delivered or drained. Every acknowledged entry must have been delivered. Omit a region that has a
+    ///   drain of unknown outcome, because the drained entries would be missing. Appends to regions that are not in
+    ///   `found` are left unchanged.
     public init(found: [RegionID: [WriteIdentity: UInt64]]) { self.found = found }
 
-    /// Adds outcomes to the unanswered appends of a history.
+    /// Fills in the outcomes of the appends that got no response.
     ///
     /// - Parameter history: The operations, in any order.
     /// - Returns: The operations in the same order, without those that never took effect.
