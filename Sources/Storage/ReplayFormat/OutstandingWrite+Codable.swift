@@ -7,11 +7,15 @@ extension OutstandingWrite.Kind {
 
 /// The JSON object of a write, as in the lines that `HTTPSink` posts and that `holdfast append` reads.
 ///
-/// | member | content | |---|---| | `origin`, `incarnation`, `sequence` | the identity | | `kind` | `put`, which is the
-/// default, or `delete` | | `key` | the key; `keyBase64` if its bytes are not UTF-8 | | `valueBase64` | the value | |
-/// `clockBase64`, `timestampMs` | the clock and the time, if the write has them |
+/// | field | content |
+/// |---|---|
+/// | `origin`, `incarnation`, `sequence` | the identity |
+/// | `kind` | `put`, which is the default, or `delete` |
+/// | `key` | the key; `keyBase64` if its bytes are not UTF-8 |
+/// | `valueBase64` | the value |
+/// | `clockBase64`, `timestampMs` | the clock and the time, if the write has them |
 ///
-/// Decoding also takes `value`, `clock`, `keyHex`, `valueHex` and `clockHex`, and ignores other members, such as the
+/// Decoding also takes `value`, `clock`, `keyHex`, `valueHex` and `clockHex`, and ignores other fields, such as the
 /// `position` of a posted line.
 extension OutstandingWrite: Codable {
     private enum Member: String, CodingKey {
