@@ -132,7 +132,7 @@ public struct WriteIdentity: Sendable, Hashable {
 
 /// A write in a queue.
 public struct QueueEntry: Sendable, Hashable {
-    /// The entry's number in its queue: from 1, without gaps, never reused.
+    /// The entry's position in its queue; positions are assigned consecutively from 1 and are never reused.
     public var position: UInt64
     /// When it was appended, on the controller's clock.
     public var enqueuedAt: Timestamp

@@ -20,19 +20,19 @@ public struct QueueLimits: Sendable, Hashable {
         }
     }
 
-    /// The most entries; nil for no limit.
+    /// The maximum number of entries; nil for no limit.
     public var entriesMax: UInt64?
-    /// The most bytes as stored: after compression, and with the metadata of the entries; nil for no limit.
+    /// The maximum stored size in bytes, after compression and including the entries' metadata; nil for no limit.
     public var bytesMax: UInt64?
-    /// The longest that an entry may wait, in milliseconds; nil for no limit.
+    /// The maximum age of a queued entry, in milliseconds; nil for no limit.
     public var ageMaxMilliseconds: UInt64?
     /// What happens when a limit is reached.
     public var overflow: Overflow
     /// The share of the total limits that is reserved for this region, in per cent.
     ///
-    /// This queue can always hold that much. All shares together are 100 % at most. If they are less, half of the rest
-    /// is reserved in equal parts for the regions whose share is nil. The other half goes to the first region that
-    /// needs it.
+    /// Other queues cannot use this capacity. The shares of all regions may add up to at most 100 %. Half of any
+    /// remainder is reserved in equal parts for the regions whose share is nil, and the other half is a common pool
+    /// that is used on a first-come, first-served basis.
     public var sharePercent: UInt8?
 
     /// No limits except for the size of the disk.
@@ -58,9 +58,9 @@ public struct QueueLimits: Sendable, Hashable {
 ///
 /// Each region has a reserved share: ``QueueLimits/sharePercent``.
 public struct TotalLimits: Sendable, Hashable {
-    /// The most entries; nil for no limit.
+    /// The maximum number of entries in all queues together; nil for no limit.
     public var entriesMax: UInt64?
-    /// The most bytes as stored; nil for no limit.
+    /// The maximum stored size of all queues together, in bytes; nil for no limit.
     public var bytesMax: UInt64?
 
     /// No limits except for the size of the disk.

@@ -1,8 +1,8 @@
 private import Bytes
 
-/// How the replay service sends one region's queue.
+/// The settings with which the replay service delivers one region's queue.
 ///
-/// The store keeps these settings, and a change takes effect within a second.
+/// The settings are persisted in the store, and a change takes effect within a second.
 public struct ReplaySettings: Sendable, Hashable {
     /// What happens to an entry that its region has refused ``attemptsMax`` times.
     public enum Exhaustion: UInt8, Sendable, Hashable, CaseIterable {
@@ -28,27 +28,28 @@ public struct ReplaySettings: Sendable, Hashable {
         }
     }
 
-    /// The most entries in a batch, at least 1; 256 by default.
+    /// The maximum number of entries in a batch, at least 1; 256 by default.
     ///
-    /// At the default, batches over HTTP grow beyond it while there is a backlog. Any other number is a fixed limit.
+    /// The default is adaptive over HTTP: batches grow beyond 256 entries while there is a backlog. Any other value is
+    /// a fixed limit.
     public var batchEntriesMax: UInt32
-    /// The most bytes of keys, values and clocks in a batch; 1 MiB by default.
+    /// The maximum size of the keys, values and clocks in a batch, in bytes; 1 MiB by default.
     ///
     /// A larger entry is sent alone.
     public var batchBytesMax: UInt32
-    /// The most entries per second; nil for no limit.
+    /// The rate limit in entries per second; nil for no limit.
     public var entriesPerSecondMax: UInt32?
-    /// The most bytes of keys, values and clocks per second; nil for no limit.
+    /// The rate limit in bytes of keys, values and clocks per second; nil for no limit.
     public var bytesPerSecondMax: UInt64?
     /// How long a send may take before it counts as failed, in milliseconds; 30 s by default.
     public var timeoutMilliseconds: UInt32
-    /// The longest wait after the first failure, in milliseconds; 100 by default.
+    /// The upper bound of the backoff after the first failure, in milliseconds; 100 by default.
     ///
-    /// Each further failure doubles it.
+    /// The bound doubles with each further failure, up to ``backoffMaxMilliseconds``.
     public var backoffBaseMilliseconds: UInt32
-    /// The longest wait after any failure, in milliseconds; 30 s by default.
+    /// The cap on the exponential backoff, in milliseconds; 30 s by default.
     public var backoffMaxMilliseconds: UInt32
-    /// How often an entry is sent alone before ``exhaustion`` applies; nil for no limit.
+    /// The number of times that an entry is sent on its own before ``exhaustion`` applies; nil for no limit.
     public var attemptsMax: UInt32?
     /// What happens to an entry after ``attemptsMax`` attempts.
     public var exhaustion: Exhaustion
@@ -56,7 +57,7 @@ public struct ReplaySettings: Sendable, Hashable {
     /// The defaults: no limit for the rate or the attempts.
     public static let standard = Self()
 
-    /// Creates settings; numbers below 1 count as 1.
+    /// Creates settings, raising values below 1 to 1.
     public init(
         batchEntriesMax: UInt32 = 256,
         batchBytesMax: UInt32 = 1 << 20,
