@@ -3,12 +3,12 @@ package import ReplayFormat
 internal import Synchronization
 package import Zstd
 
-/// An append that was checked and encoded on its caller's task, for the writer thread.
+/// An append that has been validated and encoded on the caller's task and is ready for a transaction.
 ///
-/// The writer thread makes only those checks that need the state of the store.
+/// The transaction only makes the checks that need the state of the store.
 ///
-/// This is a class because the caller's task and the writer thread share it, and copies would cost more than the other
-/// work.
+/// This is a class because the caller's task and the writer thread share it, and copying it would cost more than the
+/// rest of the work.
 package final class AppendCall: Sendable {
     let regions: [RegionID]
     let ifEpoch: UInt64?
@@ -22,15 +22,15 @@ package final class AppendCall: Sendable {
     let frames: [PreparedFrame]
     /// The write of a call with one write for one region; empty for every other call.
     ///
-    /// This is the caller's array, since a copy of a write takes longer.
+    /// This is the caller's array, because retaining it is cheaper than copying the write.
     let single: [OutstandingWrite]
-    /// Whether the caller waits for room; then a lack of room does not count as a refusal yet.
+    /// Whether the caller retries when the queue is full, in which case the attempt is not counted as a rejection.
     let waits: Bool
-    /// The error for this call if it needs room while earlier calls wait for room; nil if no call waits.
+    /// The error to throw if this call needs capacity while earlier calls are waiting for it; nil if none is waiting.
     let behind: HoldfastError?
     /// Whether the call has one write for one region, and no call waits for room before it.
     let isSingle: Bool
-    /// The most bytes that the call can take in one queue on the disk.
+    /// An upper bound on the bytes that the call occupies in one queue on disk.
     let storedBytesMax: Int
     /// Whether a write with a known identity is compared with the queued write of that identity.
     ///
@@ -39,7 +39,7 @@ package final class AppendCall: Sendable {
     /// Whether the caller's task was cancelled, possibly before the writer got the call.
     let isCancelled = Atomic(false)
 
-    /// The most raw bytes of a short call, which can be stored in a few microseconds.
+    /// The size in raw bytes up to which a call is short, meaning that it can be stored in a few microseconds.
     package static let shortBytesMax = 128 << 10
 
     /// The runs of the writes; empty for writes without an identity.
@@ -171,7 +171,7 @@ package final class AppendCall: Sendable {
 
     /// The most frames that ``PreparedFrame/frames(of:rawBytes:enqueuedAt:codec:level:)`` builds of the writes without identity.
     private static func framesMax(_ new: [NewWrite], _ rawBytes: Int) -> Int {
-        // It closes a frame when the next write does not fit, so two successive frames are fuller than one can be.
+        // A frame ends only when the next write does not fit, so any two successive frames exceed one frame's capacity.
         let bytes = rawBytes + 16 * new.count
         return min(new.count, 1 + new.count / FrameContent.entriesMax + 2 * bytes / FrameContent.bytesTarget)
     }
@@ -223,7 +223,8 @@ struct CheckedWrites: Sendable {
 
     /// Checks the identities of writes whose sizes were checked.
     ///
-    /// `frames`: The frames of the writes; if they show that all of them are one run, the single writes need no check.
+    /// `frames`: The frames of the writes; if they show that all of them are one run, the writes need not be checked
+    /// individually.
     init(_ writes: [OutstandingWrite], rawBytes: Int, in frames: [PreparedFrame]) throws(HoldfastError) {
         (count, self.rawBytes) = (writes.count, rawBytes)
         if let run = Self.run(of: frames) {

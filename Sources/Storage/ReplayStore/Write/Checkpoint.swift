@@ -4,27 +4,35 @@ internal import LMDB
 internal import Platform
 internal import ReplayFormat
 
-/// An LMDB transaction that writes all pending changes to the data file.
+/// An LMDB write transaction that flushes the memtable to the data file.
 ///
-/// Each checkpoint writes the whole tail, so the data file always has the state of the store at one moment.
+/// Most commits only append a record to the write-ahead journal and update the memtable. A checkpoint later writes the
+/// accumulated changes to the B-tree in one LMDB commit, so the cost of LMDB's two syncs and of its copy-on-write pages
+/// is shared by many transactions.
+///
+/// The invariant is that a checkpoint always writes the whole memtable, atomically. The data file therefore holds
+/// exactly the state of the store after some transaction, never a mixture of two states. The same commit stores the
+/// number of the last journal record that it includes, so crash recovery knows where to start replaying. Journal
+/// records may be overwritten only after the checkpoint that includes them is durable.
 struct Checkpoint: ~Copyable {
     private var lmdb: Transaction
     /// The open databases, including those that this checkpoint creates.
     private var databases: [Table: Database]
 
-    /// Why a checkpoint is not in the data file.
+    /// The ways in which a checkpoint can fail.
     enum Failure: Error {
         /// Another process has changed the data file.
         case foreignWriter
-        /// Nothing was written.
+        /// The LMDB transaction was aborted before its commit, so the data file is unchanged.
         case dropped(HoldfastError)
         /// The commit has failed.
         case commit(LMDBError)
     }
 
-    /// Writes a checkpoint, and returns the open databases.
+    /// Writes `memtable` to the data file, and returns the open databases.
     ///
-    /// `last`: The number of the last checkpoint.
+    /// `last` is the LMDB transaction number of the previous checkpoint. If the new transaction does not follow it
+    /// directly, another process has written to the file.
     static func write(
         _ memtable: Memtable,
         after last: UInt64,
@@ -44,11 +52,11 @@ struct Checkpoint: ~Copyable {
         }
     }
 
-    /// Begins a checkpoint, which keeps every other writer out.
+    /// Begins the LMDB write transaction, which excludes every other writer.
     ///
-    /// It first frees the reader slots of killed processes, because such a slot keeps LMDB from reusing pages. The
-    /// older free pages would become fragmented. Large blocks would then find no consecutive pages, and the file would
-    /// grow permanently.
+    /// It first clears the reader slots of killed processes, because a stale slot keeps LMDB from reusing pages. The
+    /// older free pages would become fragmented, large blocks would find no contiguous run, and the file would grow
+    /// permanently.
     private init(_ environment: Environment, _ databases: [Table: Database]) throws(HoldfastError) {
         _ = try? environment.clearStaleReaders()
         lmdb = try engine { () throws(LMDBError) in try environment.beginWrite() }
@@ -116,9 +124,9 @@ struct Checkpoint: ~Copyable {
     }
 }
 
-/// A checkpoint that a thread of its own writes.
+/// A checkpoint that a background thread writes while transactions continue.
 final class RunningCheckpoint: Sendable {
-    /// The number of the journal's last record whose changes are in it.
+    /// The number of the last journal record that the checkpoint includes.
     let record: UInt64
     private let result = Lock<Result<Void, Checkpoint.Failure>?>(nil)
     private let end = DispatchSemaphore(value: 0)
@@ -134,7 +142,8 @@ final class RunningCheckpoint: Sendable {
         _ environment: Environment
     ) throws(SystemError) {
         self.record = record
-        // The thread must not close the environment, since the store may be open again when the thread ends.
+        // The thread holds the environment unowned so that it is never the one to close it: the store may have been
+        // reopened by the time the thread exits.
         try startThread(name: "holdfast-save") { [result, end, unowned environment] in
             let outcome = Result { () throws(Checkpoint.Failure) in
                 _ = try Checkpoint.write(memtable, after: last, databases, environment)
@@ -146,7 +155,7 @@ final class RunningCheckpoint: Sendable {
 
     var hasEnded: Bool { result.withLock { $0 != nil } }
 
-    /// Returns when everything is in the data file; call it once.
+    /// Blocks until the checkpoint has finished, and throws if it failed; must be called only once.
     func wait() throws(Checkpoint.Failure) {
         end.wait()
         try result.withLock { $0 }?.get()

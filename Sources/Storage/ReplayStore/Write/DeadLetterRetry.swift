@@ -105,9 +105,9 @@ extension ReplayStore {
 }
 
 extension StoreTransaction.Settled {
-    /// Repeats `step` until the last one, and returns how many dead letters were handled.
+    /// Repeats `step` until it reports the last batch, and returns the number of dead letters that were handled.
     ///
-    /// An error says how many were handled before it.
+    /// If a step throws, the error's `count` is the number that the earlier steps handled.
     package static func all(
         _ step: () async throws(HoldfastError) -> Self
     ) async throws(HoldfastError) -> UInt64 {

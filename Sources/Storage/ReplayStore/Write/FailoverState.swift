@@ -10,10 +10,10 @@ package protocol ControllerTime: AnyObject, Sendable {
     var wall: Timestamp { get }
 }
 
-/// The failover machine of a store, in memory.
+/// The in-memory copies of a store's failover state machine.
 ///
-/// `working` has the changes of the running transaction. `committed` is the state on the disk, which readers of roles
-/// and states get. A heartbeat that changes no state is added to both, without a transaction.
+/// `working` includes the changes of the current transaction. `committed` is the durable state, from which queries for
+/// roles and states are served. A heartbeat that causes no state transition is applied to both without a transaction.
 package final class FailoverState: Sendable {
     private struct Machines: Sendable {
         var working: FailoverMachine
@@ -49,7 +49,7 @@ package final class FailoverState: Sendable {
         machines.withLock { now.milliseconds(since: $0.stored?.time ?? now) }
     }
 
-    /// Notes a heartbeat in memory; false if it would change a state, which needs a transaction.
+    /// Records a heartbeat in memory; returns false if it would cause a state transition, which needs a transaction.
     package func noteHeartbeat(_ region: RegionID) throws(HoldfastError) -> Bool {
         try withMachines { (machines, now) throws(FailoverError) in
             let status = try machines.working.status(of: region)
@@ -64,7 +64,7 @@ package final class FailoverState: Sendable {
         }
     }
 
-    /// Notes a tick in memory; false if it may change a state, which needs a transaction.
+    /// Records a tick in memory; returns false if it may cause a state transition, which needs a transaction.
     package func noteTick() throws(HoldfastError) -> Bool {
         try withMachines { (machines, now) throws(FailoverError) in
             guard machines.working == machines.committed else { return false }
@@ -105,9 +105,9 @@ package final class FailoverState: Sendable {
 
     // MARK: Transactions
 
-    /// How many milliseconds the stored time may be behind, if nothing else of the machine changes.
+    /// How far the stored time may lag, in milliseconds, if nothing else in the state machine changes.
     ///
-    /// Storing it writes a page of its own, which costs more than to store a single write.
+    /// Storing the time dirties an extra page, which costs more than storing a single write.
     package static let behindMilliseconds: Int64 = 100
 
     /// Adds the machine's changed rows to a transaction that is about to commit.

@@ -3,10 +3,20 @@ internal import Logging
 internal import Platform
 private import Synchronization
 
-/// Collects work for the store's transactions.
+/// Group commit: concurrent calls share one transaction and one sync.
 ///
-/// Callers add work and wait. One transaction runs all waiting work. It runs on the thread of the last caller that is
-/// expected, if that is fast; otherwise on the writer thread.
+/// A caller stages its work with ``submit(bytes:_:)`` and suspends. Work accumulates while a transaction is running,
+/// and the next transaction takes all of it, up to the size limits in ``StoreLimits``, so the cost of the sync is
+/// divided among the callers. After a commit, the next batch is delayed briefly for the callers that were just resumed,
+/// because they usually submit again at once; ``Staged/next()`` has the rule.
+///
+/// If syncs are fast and the batch is small, the last expected caller to arrive runs the transaction on its own thread,
+/// which saves two thread switches. Otherwise the dedicated writer thread runs it.
+///
+/// The invariant is that at most one transaction runs at a time. A thread can take work only while `isRunning` is
+/// false, and it sets that flag under the same `staged` lock. Appends run in the order of their submission, and a
+/// caller is told of success only after its transaction has committed. A transaction that is in progress is never
+/// interrupted: cancellation only removes an append that is still staged.
 final class GroupCommit: Sendable {
     let staged = Lock(Staged())
     /// Runs the transactions, on the writer thread or on that of a caller; nil while the store is not open.
@@ -14,15 +24,16 @@ final class GroupCommit: Sendable {
     private let wake = DispatchSemaphore(value: 0)
     /// Wakes tasks when queues have changed.
     let signal = QueueSignal()
-    /// The error of the last append, if it found no disk space; otherwise nil.
+    /// The error of the last append if it failed for lack of disk space; otherwise nil.
     let spaceRefusal = Lock<HoldfastError?>(nil)
 
-    /// Adds work for the next transaction; returns an error if the store accepts no more work.
+    /// Stages work for the next transaction; returns an error if the store is closing or poisoned.
     ///
-    /// `bytes`: The bytes that the work stores; `Int.max` if it can take long.
+    /// `bytes` is the amount of data that the work stores, or `Int.max` if it may be slow and must run on the writer
+    /// thread.
     ///
-    /// The caller may have to run the transaction. To wake the writer thread, and to be woken by it, takes about half as
-    /// long as a sync.
+    /// This call may run the transaction on the calling thread, because waking the writer thread and being woken by it
+    /// takes about half as long as a sync.
     func submit(bytes: Int, _ change: (inout Staged) -> Void) -> HoldfastError? {
         let (error, wakes, work) = staged.withLock { staged -> (HoldfastError?, Bool, Work?) in
             if let poison = staged.poison { return (poison, false, nil) }
@@ -37,7 +48,7 @@ final class GroupCommit: Sendable {
         return error
     }
 
-    /// Runs a transaction on this thread: the writer thread, or that of a caller.
+    /// Runs a transaction on the current thread, which is either the writer thread or a caller's.
     func perform(_ work: Work) {
         let next = transactor.withLock { $0?.perform(work) }
         let wakes = staged.withLock { staged in
@@ -52,7 +63,7 @@ final class GroupCommit: Sendable {
         staged.withLock { $0.appends.remove(call) }
     }
 
-    /// Ends the writer thread after all waiting work, and returns when it has ended.
+    /// Stops accepting work, and returns once the writer thread has finished the staged work and exited.
     func close() async {
         await withCheckedContinuation { continuation in
             let (isEnded, wakes) = staged.withLock { staged -> (Bool, Bool) in
@@ -65,7 +76,7 @@ final class GroupCommit: Sendable {
         }
     }
 
-    /// Ends the writer thread without waiting for it.
+    /// Asks the writer thread to finish the staged work and exit, without waiting for it.
     func abandon() {
         let wakes = staged.withLock { staged -> Bool in
             staged.isClosing = true
@@ -76,8 +87,7 @@ final class GroupCommit: Sendable {
 
     static let closed = HoldfastError(code: .closed, message: "The store has been closed. Open it again to go on.")
 
-    /// Waits for work, and takes as much as fits into one transaction; nil when the store is closing and no work is
-    /// left.
+    /// Blocks until a batch is ready and returns it; nil once the store is closing and no work is left.
     func take() -> Work? {
         while true {
             switch staged.withLock({ $0.next() }) {
@@ -109,7 +119,7 @@ final class GroupCommit: Sendable {
         return poisoned
     }
 
-    /// Notes that the writer thread has ended, and wakes every task that waits for this.
+    /// Records that the writer thread has exited, and resumes every task that is waiting for that.
     func end() {
         let closers = staged.withLock { staged -> [CheckedContinuation<Void, Never>] in
             staged.isEnded = true
@@ -121,15 +131,16 @@ final class GroupCommit: Sendable {
     }
 }
 
-/// The answers of one transaction, which the waiting tasks pass on to each other.
+/// The results of one transaction, which the waiting tasks help to deliver to each other.
 ///
-/// Waking a task wakes a thread of its pool, which runs that one task and sleeps again. So waking many tasks from one
-/// thread costs two context switches each. Instead, the first tasks that are awake wake others before they go on.
+/// Resuming a task wakes a pool thread, which runs that one task and goes back to sleep, so resuming many tasks from
+/// one thread costs two context switches each. To avoid this, the first tasks to wake resume the others before they
+/// continue. An atomic counter hands out the indices, so each task is resumed exactly once.
 final class Answers: Sendable {
     private let waiting: [WaitingTask<GroupCommit.Answer>]
     private let outcomes: [GroupCommit.Outcome]
     private let next = Atomic(0)
-    /// How many tasks wake others; more would only hinder each other.
+    /// The number of tasks that help to resume others; more would only contend with each other.
     private static let helpersMax = 8
 
     /// Takes the waiting tasks without their calls, since a slow task would keep the bytes of all calls in memory.
@@ -137,11 +148,11 @@ final class Answers: Sendable {
         (self.waiting, self.outcomes) = (waiting, outcomes)
     }
 
-    /// Wakes the tasks that still wait.
+    /// Resumes the tasks that are still waiting.
     func tell() {
         while true {
-            // With this ordering, each task that counts up sees what the writer thread has stored here, even if the
-            // task was woken before it slept.
+            // Acquire-release ordering makes the writer's stores to this object visible to every task that increments
+            // the counter, even one that got its result before it suspended.
             let index = next.wrappingAdd(1, ordering: .acquiringAndReleasing).oldValue
             guard index < waiting.count else { return }
             let others = index < Self.helpersMax ? self : nil
@@ -187,7 +198,7 @@ extension GroupCommit {
         }
     }
 
-    /// The result for one caller, and the answers for other callers, which it passes on first.
+    /// The result for one caller, with the results that it must first deliver to other callers.
     struct Answer: Sendable {
         var outcome: Outcome
         var others: Answers?
@@ -207,7 +218,7 @@ extension GroupCommit {
         ///
         /// Empty for work that only removes, or changes a few rows.
         var puts: [Int] = []
-        /// Whether everything must be in the data file when it ends.
+        /// Whether the transaction must end with a checkpoint.
         var isCheckpoint = false
         /// Runs in the transaction.
         ///
@@ -217,7 +228,7 @@ extension GroupCommit {
         var end: @Sendable (HoldfastError?) -> Void
     }
 
-    /// The work of one transaction.
+    /// The batch of work that one transaction runs.
     struct Work: Sendable {
         var controls: [Control] = []
         var appends = Appends()
@@ -229,24 +240,25 @@ extension GroupCommit {
         }
     }
 
-    /// The work that waits for the next transaction, and the state of the threads that can run it.
+    /// The work that is staged for the next transaction, and the state machine that decides when and where it runs.
     struct Staged: Sendable {
         var controls: [Control] = []
         var appends = Appends()
         /// The bytes that the waiting work stores; `Int.max` if some of the work can take long.
         private var bytes = 0
-        /// Whether the writer thread sleeps, and whether only for a short time.
+        /// Whether the writer thread is asleep, and whether that sleep has a timeout.
         private var isSleeping = false
         private var isDozing = false
         /// Whether a transaction is running, on the writer thread or on that of a caller.
         private var isRunning = false
         /// Whether a caller may run the next transaction on its own thread.
         private var canBeLed = false
-        /// The next transaction waits for this number of requests, until ``waitsUntil``.
+        /// The number of requests that the next transaction waits for, until ``waitsUntil`` at the latest.
         private var expected = 1
-        /// From this time on, one request is enough for a transaction.
+        /// The monotonic deadline in nanoseconds, after which a single request is enough to start a transaction.
         private var waitsUntil: UInt64 = 0
-        /// The number of requests when the writer thread last looked for them.
+        /// The number of staged requests when the writer thread last polled; -1 if it has not polled since the last
+        /// commit.
         private var arrived = -1
         var isClosing = false
         var isEnded = false
@@ -259,7 +271,7 @@ extension GroupCommit {
         enum Step {
             case run(Work)
             case sleep
-            /// Sleep for a short time.
+            /// Sleep for up to 100 microseconds, and then poll again.
             case doze
             case end
         }
@@ -267,14 +279,13 @@ extension GroupCommit {
         /// Adds to the bytes that the waiting work stores.
         mutating func add(bytes more: Int) { bytes = more > .max - bytes ? .max : bytes + more }
 
-        /// Returns the work that the caller must run, since its request was the last one expected; nil if the writer
-        /// thread runs it.
+        /// Takes the batch for the caller to run if its request was the last one expected; otherwise returns nil.
         mutating func lead() -> Work? {
             guard canBeLed, !isRunning, count >= expected, bytes < AppendCall.shortBytesMax else { return nil }
             return WaitingRequests.exist ? nil : take()
         }
 
-        /// Notes that a transaction has ended.
+        /// Records that a transaction has finished, and sets the batching parameters for the next one.
         mutating func goOn(_ next: Transactor.Next) {
             (isRunning, canBeLed, expected, waitsUntil) = (false, next.canBeLed, max(1, next.callers), next.waitsUntil)
             arrived = -1
@@ -282,7 +293,7 @@ extension GroupCommit {
 
         /// Whether the writer thread must be woken now; true only once for each sleep.
         mutating func takeWake() -> Bool {
-            // While several requests are expected, the writer thread watches the time.
+            // If several requests are expected, the writer thread must wake once so that it can poll for the deadline.
             guard isSleeping, !isRunning, isClosing || count >= expected || expected > 1 && !isDozing else {
                 return false
             }
@@ -292,9 +303,10 @@ extension GroupCommit {
 
         /// Decides what the writer thread does next.
         ///
-        /// The callers that were answered just now usually call again at once. Without waiting for them, each
-        /// transaction would have the work of only a few callers. A lone caller never waits for others, and no caller
-        /// waits longer than two commits take.
+        /// Callers that have just been resumed usually submit again at once. Starting the next transaction immediately
+        /// would leave most of them out and keep batches small, so the writer thread polls until all of them have
+        /// arrived. It stops waiting as soon as one poll finds no new request, or after twice the duration of the last
+        /// commit. A lone caller is never delayed.
         mutating func next() -> Step {
             (isSleeping, isDozing) = (true, false)
             if isRunning { return .sleep }

@@ -1,11 +1,11 @@
 internal import RegionFailover
 package import ReplayFormat
 
-/// An index of the positions where an identity can be.
+/// A sparse index from write identities to the ranges of positions that may contain them.
 ///
-/// For ranges of positions it has the lowest and the highest sequence, so that a search can skip ranges without the
-/// identity. A position is never used for a second write, so an entry of the index stays true. The index can still name
-/// positions whose writes have left.
+/// Like a zone map, it stores the lowest and highest sequence of each range, so that a search can skip ranges that
+/// cannot contain an identity. Positions are never reused, so index entries never become wrong, although they may refer
+/// to writes that have left the queue.
 package struct IdentityIndex {
     /// One incarnation of an origin, within which sequences have an order.
     fileprivate struct Log: Hashable {
@@ -61,7 +61,7 @@ package struct IdentityIndex {
         return places.sorted { $0.lowerBound < $1.lowerBound }
     }
 
-    /// Removes the spans before a position, once they are more than half of all spans.
+    /// Discards the spans before `position` once they make up more than half of all spans.
     mutating func forget(before position: UInt64) {
         for log in Array(logs.keys) { logs[log]?.forget(before: position) }
     }
@@ -107,10 +107,11 @@ extension IdentityIndex.Spans {
     }
 }
 
-/// An index of the writes that wait for a region: in its queue, and among its dead letters.
+/// An index of a region's undelivered writes, both queued entries and dead letters.
 ///
-/// The writer thread fills it while it compares repeated writes. The index has only what earlier transactions have
-/// stored. After an abort it is dropped, together with its ``QueueState``. It takes about 50 bytes for each block.
+/// The writer builds it lazily when it has to compare duplicates with their originals. It covers only what earlier
+/// transactions have stored, and it is discarded with its ``QueueState`` after an abort. It takes about 50 bytes per
+/// block.
 final class WaitingWrites {
     /// A block of the queue, decoded.
     struct Block {
@@ -130,7 +131,7 @@ final class WaitingWrites {
         }
     }
 
-    /// If the index lacks more entries than this, a binary search by number comes first.
+    /// If more entries than this are unindexed, a binary search by sequence is tried before the index is built.
     var readEntriesMax: UInt64 = 1 << 16
 
     /// The blocks of the queue.

@@ -25,7 +25,8 @@ package enum MachineRows {
 
     /// The key of the row of the leases.
     ///
-    /// A store has this row if it uses leases. A replica's store also has it after its first closing.
+    /// A store has this row if it uses leases. A replica's store also has it once it has begun its first failover or
+    /// switchover.
     package static let leasesKey = Key.controller(ControllerRows.Name.leases.rawValue)
 
     private static func storeLeases(
@@ -34,7 +35,8 @@ package enum MachineRows {
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
         let (core, record) = (transaction.core, snapshot.leases)
-        // Without leases, a standalone store may forget a closing in a crash. Replicas must all know the same.
+        // Without leases, a standalone store may lose a pending failover in a crash. Replicas must store it, because
+        // their states have to be identical.
         if record.needsClosing || core.isReplicated && record.closings > 0 {
             let fields = ControllerRows.leases(snapshot.configuration.leaseMilliseconds, record)
             try transaction.put(fields, key: leasesKey, in: .controller)

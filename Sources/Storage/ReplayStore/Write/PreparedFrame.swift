@@ -18,7 +18,7 @@ package struct PreparedFrame: Sendable {
     /// Bytes of keys, values and clocks.
     var rawBytes: Int { entries.rawBytes }
 
-    /// The most bytes that a block of this frame takes as stored, including its key.
+    /// An upper bound on the bytes that a block of this frame takes as stored, including its key.
     var storedBytesMax: Int {
         Self.blockOverhead(count) + bytes.count
     }
@@ -33,15 +33,14 @@ package struct PreparedFrame: Sendable {
         8 + BlockHeader.fixedSize + BlockHeader.dictionarySize + Bitmap.size(entries) + BlockHeader.checksumSize
     }
 
-    /// The most entries in a frame that is compressed with a dictionary: larger frames have enough similar bytes of
-    /// their own.
+    /// The maximum number of entries in a frame that is compressed with a dictionary.
+    ///
+    /// Larger frames contain enough redundancy of their own.
     private static let dictionaryEntriesMax = 64
 
-    /// The most bytes of a single write that is stored uncompressed if there is no dictionary.
+    /// The size up to which a single write is stored uncompressed if there is no dictionary.
     ///
-    /// To compress it would take a third of its transaction's time, and save little.
-    ///
-    /// A compaction compresses it later.
+    /// Compressing it would take a third of its transaction's time and save little. A compaction compresses it later.
     private static let loneBytesMax = 1 << 10
 
     /// Whether a frame of this single write is certain to be stored uncompressed.
@@ -149,12 +148,12 @@ package struct PreparedFrame: Sendable {
             let times = Array(repeating: enqueuedAt, count: parts[index].count)
             return PreparedFrame(writes[parts[index]], enqueuedAt: times, codec: codec, level: level)
         }
-        // Without compression, waking other threads takes as long as they save.
+        // Without compression, waking other threads costs as much time as it saves.
         let isLong = level > 0 && rawBytes >= parallelBytesMin
         return isLong ? Parallel.map(parts.count, frame) : parts.indices.map(frame)
     }
 
-    /// The least raw bytes of a call whose frames are compressed on several threads.
+    /// The minimum raw size of a call whose frames are compressed in parallel.
     private static let parallelBytesMin = 128 << 10
 }
 

@@ -11,7 +11,7 @@ package final class QueueSignal: Sendable {
     private struct State: Sendable {
         /// How often each queue has changed.
         private var versions: [UInt64] = []
-        /// The place in `versions` of each region's queue.
+        /// The index in `versions` of each region's queue.
         private var places: [RegionID: Int] = [:]
         /// How often any queue has changed.
         var changes: UInt64 = 0
@@ -27,10 +27,11 @@ package final class QueueSignal: Sendable {
             (region.map { places[$0].map { versions[$0] } ?? 0 } ?? changes) &+ wakes
         }
 
-        /// Counts a change of a queue.
+        /// Increments the version of a queue.
         ///
-        /// `known`: The place of its version; nil if the caller does not know it yet.
-        /// - Returns: This place, with which the next call need not search for the region.
+        /// `known` is the index of that version, or nil if the caller does not have it yet.
+        ///
+        /// - Returns: The index, which saves the next call a dictionary lookup.
         @discardableResult
         mutating func change(_ region: RegionID, at known: Int? = nil) -> Int {
             let place = known ?? places[region] ?? versions.count
@@ -48,12 +49,12 @@ package final class QueueSignal: Sendable {
 
     package init() {}
 
-    /// Whether the store has ended, so that waits return at once.
+    /// Whether the store is closed or poisoned, in which case waits return at once.
     package var isEnded: Bool { state.withLock { $0.isEnded } }
 
-    /// How often the region's queue has changed; with nil, how often any queue has changed.
+    /// Returns a counter that increases whenever the region's queue changes, or any queue if `region` is nil.
     ///
-    /// Get the version before you read the queue. Then ``wait(for:after:)`` misses no later change.
+    /// To avoid a lost wake-up, get the version before reading the queue and pass it to ``wait(for:after:)``.
     package func version(of region: RegionID?) -> UInt64 { state.withLock { $0.version(of: region) } }
 
     /// Wakes the tasks that wait for one of these queues, once the changes of a transaction are durable.

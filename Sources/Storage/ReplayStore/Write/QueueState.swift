@@ -17,15 +17,15 @@ package final class QueueState {
     /// The identities that were asked for last, since the next call usually has the same origin.
     private var lastSeen: SeenState?
     lazy var counters = QueueCounters(region)
-    /// The place of its version in ``QueueSignal``; nil until its first change.
+    /// The index of the queue's version in ``QueueSignal``; nil until its first change.
     var signalPlace: Int?
-    /// The entries of the block in which the head last moved, since small acknowledgements need the same block again.
+    /// A cache of the decoded head block, which successive small acknowledgements would otherwise decode repeatedly.
     var headEntries: HeadEntries?
     /// The small blocks since the last checkpoint, which the next one merges.
     var smallBlocks = SmallBlocks()
     /// The last checkpoint whose data file was found to have no block beyond the queue's end; 0 for none.
     var endCheckpoint: UInt64 = 0
-    /// The positions of waiting writes, as far as repeated writes had to be compared with them.
+    /// The index of undelivered writes, which is built on demand to compare duplicates with their originals.
     lazy var waiting = WaitingWrites()
     /// The origin of the writes that the store numbers for this queue; nil until the first of them.
     var ownOrigin: RegionID?
@@ -95,7 +95,7 @@ struct HeadEntries {
 final class SeenState {
     let origin: RegionID
     var ranges: SeenRanges
-    /// The greatest incarnation of which the log says that a call had only known writes; nil for none.
+    /// The highest incarnation for which a call consisting only of duplicates has been logged; nil for none.
     private var toldIncarnation: UInt64?
     /// The key of the range that was stored last, since most transactions extend the same range.
     private var lastKey: (number: SeenRanges.Number, bytes: [UInt8])?
@@ -113,7 +113,7 @@ final class SeenState {
         return bytes
     }
 
-    /// Whether to log that a call had only known writes; true only once for an incarnation, since retries are normal.
+    /// Whether to log a call that consisted only of duplicates; true once per incarnation, because retries are normal.
     func mustTell(_ identity: WriteIdentity) -> Bool {
         guard toldIncarnation.map({ $0 < identity.incarnation }) ?? true else { return false }
         toldIncarnation = identity.incarnation

@@ -1,7 +1,7 @@
 internal import RegionFailover
 internal import ReplayFormat
 
-/// The writes of one call that the queue may already have had, with the waiting writes of the same identities.
+/// The suspected duplicates in one call, each matched with the undelivered write that has the same identity.
 struct RepeatedWrites {
     /// The waiting write with the same identity: a queued entry or a dead letter.
     struct Match {
@@ -15,7 +15,7 @@ struct RepeatedWrites {
         /// The index of the write in the call.
         let index: Int
         let identity: WriteIdentity
-        /// Whether the queue has forgotten if it accepted the identity.
+        /// Whether the identity is older than the deduplication window.
         let isForgotten: Bool
         /// The waiting write with the same identity; nil until it is found.
         fileprivate(set) var match: Match?
@@ -106,10 +106,10 @@ struct RepeatedWrites {
 }
 
 extension RepeatedWrites {
-    /// The error for the first write that is not a repetition, or may not be one; nil if there is none.
+    /// Returns the error for the first write that cannot be accepted as a duplicate; nil if there is none.
     ///
-    /// A write is not a repetition if it differs from the waiting write with its identity. It may not be one if its
-    /// identity was forgotten, and no waiting write has it.
+    /// A write is a conflict if it differs from the undelivered write with its identity. It is undecidable, and also
+    /// rejected, if its identity is older than the deduplication window and no undelivered write has it.
     func refusal(by queue: QueueState) -> HoldfastError? {
         for write in writes {
             if let match = write.match {
@@ -128,7 +128,7 @@ extension RepeatedWrites {
 }
 
 extension HoldfastError {
-    /// The error for a write whose identity was forgotten, if no waiting write has it.
+    /// The error for a write that is older than the deduplication window and matches no undelivered write.
     static func belowFloor(
         _ region: RegionID,
         _ identity: WriteIdentity,

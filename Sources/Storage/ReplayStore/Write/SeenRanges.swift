@@ -1,9 +1,13 @@
 package import ReplayFormat
 
-/// The identities of one origin that a queue has accepted: ranges, and a floor up to which others are forgotten.
+/// The deduplication state of one origin in one queue: the accepted identities, as ranges of sequences.
 ///
-/// This is a copy of rows of the table `seen`. ``changes`` has the rows that differ from the table, until
-/// ``noteStored()``.
+/// The ranges are sorted and disjoint, and adjacent ones are merged. When they exceed the limits, the lowest are
+/// evicted and ``floor`` rises to cover them, so for an identity at or below the floor it may be unknown whether it was
+/// accepted.
+///
+/// This is an in-memory copy of rows of the table `seen`. ``changes`` lists the dirty rows until ``noteStored()`` is
+/// called.
 package struct SeenRanges: Sendable {
     /// An incarnation and a sequence, ordered by incarnation first.
     package struct Number: Sendable, Hashable, Comparable {
@@ -128,7 +132,7 @@ package struct SeenRanges: Sendable {
         return range.incarnation == number.incarnation && number.sequence <= range.last
     }
 
-    /// Whether it is unknown if the identity was accepted.
+    /// Whether the identity is at or below the floor and in no range, so that it may or may not have been accepted.
     package func isForgotten(_ number: Number) -> Bool {
         guard let floor, number <= floor else { return false }
         return !contains(number)

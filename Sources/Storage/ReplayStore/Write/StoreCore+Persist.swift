@@ -7,35 +7,38 @@ internal import ReplayFormat
 
 // How a transaction becomes durable.
 //
-// A small transaction becomes a record of the journal, with one sync. A checkpoint is a transaction of LMDB, with two
-// syncs and copies of all tree pages above the changed rows. It writes all changes since the last checkpoint. So the
-// data file always has the state of the store after one transaction, and the later records of the journal can be
-// applied to it.
+// A small transaction is appended to the write-ahead journal as one record, which costs one sync. A large one is
+// committed by a checkpoint, an LMDB transaction that costs two syncs and copies every B-tree page above the changed
+// rows. A checkpoint writes all changes since the previous one. The invariant is that the data file always holds the
+// state after some transaction, and that replaying the later journal records on top of it yields the last committed
+// state. A replica's store has no journal, because the replicated log serves that purpose.
 //
-// Once the journal has enough for a checkpoint, a thread of its own writes it, and transactions go on. Their changes go
-// both to `tail`, which replaces the data file's rows until the checkpoint has ended, and to `later`, which does so
-// afterwards.
+// When a journal file fills up, a background thread checkpoints a frozen copy of the memtable while transactions
+// continue. Until it finishes, each new change is applied to two memtables: `memtable`, which overlays the old commit
+// of the data file, and `later`, which will overlay the new one. If the checkpoint succeeds, `later` becomes the
+// memtable and the checkpointed journal records are freed. If it fails without changing the data file, `later` is
+// discarded, and nothing is lost.
 
 extension StoreCore {
     /// Why a transaction is not durable.
     struct PersistFailure: Error {
         var error: HoldfastError
-        /// Whether the transaction may be on the disk nevertheless.
+        /// Whether the transaction may have reached the disk despite the error.
         var isOutcomeUnknown = false
     }
 
-    /// The most bytes of changes that a replica keeps only in memory; after a crash it reads them again from its log.
+    /// The maximum size of a replica's memtable; after a crash, its changes are reapplied from the replicated log.
     static var replicaBytesMax: Int { 32 << 20 }
 
-    /// Makes the running transaction durable.
+    /// Makes the current transaction durable, through either the journal or a checkpoint.
     ///
-    /// A replica can keep it in memory, since its log has it.
-    ///
-    /// `onlyRemoves`: Whether the transaction may use the space that is kept for acknowledgements.
-    /// `inDataFile`: Whether this transaction and all before it must be in the data file on return.
+    /// A replica may keep the changes only in memory, because the replicated log has them. `onlyRemoves` allows the
+    /// transaction to use the space that is reserved for acknowledgements. `inDataFile` forces a checkpoint, so that
+    /// this transaction and all earlier ones are in the data file on return.
     func persist(onlyRemoves: Bool, inDataFile: Bool) throws(PersistFailure) {
         guard changes > 0 || isAhead else { return }
-        // The last commit is the last checkpoint or the running one. Otherwise another process has changed the file.
+        // LMDB's last commit must be our last checkpoint or the one in progress. Anything else means that another
+        // process has written to the file.
         let last = try? environment.information().lastTransaction
         guard last == stored.number || last == checkpointNumber else {
             throw PersistFailure(error: space.place.foreignWriter, isOutcomeUnknown: true)
@@ -46,7 +49,7 @@ extension StoreCore {
         }
         if running != nil {
             try finishCheckpoint(waits: true)
-            // Now the journal may have room.
+            // The finished checkpoint has freed journal records, so try the journal again.
             if !inDataFile, try record(onlyRemoves: onlyRemoves) { return }
         }
         try checkpoint(keepsJournal: !journal.isInTheWay)
@@ -87,23 +90,22 @@ extension StoreCore {
     /// The number of the last checkpoint, or of the one that is running.
     private var checkpointNumber: UInt64 { running == nil ? stored.number : stored.number + 1 }
 
-    /// Writes a checkpoint and ends the journal, after a write to the journal has failed.
+    /// Falls back to a checkpoint and retires the journal after a journal write has failed.
     ///
-    /// Nobody knows whether the journal has the record.
+    /// It is unknown whether the record reached the disk, and a successful checkpoint makes that irrelevant.
     private func checkpointInDoubt(_ cause: JournalError) throws(PersistFailure) {
         options.logger.warning("The journal has failed, and is removed", metadata: ["holdfast.error": "\(cause)"])
         do throws(PersistFailure) {
             try checkpoint(keepsJournal: false)
         } catch {
-            // The next opening may find the record in the journal, even if the checkpoint failed.
+            // The checkpoint failed, but recovery may still find the record in the journal, so the outcome is unknown.
             throw PersistFailure(error: .unknownCommit(error.error), isOutcomeUnknown: true)
         }
     }
 
-    /// Writes all changes since the last checkpoint to the data file.
+    /// Writes a checkpoint synchronously, which also commits the current transaction.
     ///
-    /// `keepsJournal`: Whether the journal stays in use. If not, it is removed, and the data file alone is the complete
-    /// store on return.
+    /// If `keepsJournal` is false, the journal is removed, and on return the data file alone is the complete store.
     func checkpoint(keepsJournal: Bool) throws(PersistFailure) {
         try finishCheckpoint(waits: true)
         let hasNewJournal = !copies.isCopying() && keepsJournal && !isReplicated && journal.makeWhereDue()
@@ -115,15 +117,16 @@ extension StoreCore {
             noteJournal(keepsJournal ? journal.id : nil)
             try writeCheckpoint()
         } catch {
-            // Keep the new files if the commit may be on the disk: the next opening needs each file that it names.
+            // Keep the new journal files if the commit may be on disk, because recovery needs every file that it refers
+            // to.
             if hasNewJournal, !error.isOutcomeUnknown { journal.remove() }
             throw error
         }
         hasBypassedJournal = keepsJournal && journal.id != nil
         guard !keepsJournal else { return journal.free(through: journal.last) }
         if superblock.journal != nil {
-            // Write a second checkpoint, so that neither meta page names the journal. If the newest one is damaged
-            // later, the one before it must not name removed files.
+            // Write a second checkpoint so that neither of LMDB's two meta pages refers to the journal. If the newer
+            // page is damaged later, the older one must not refer to deleted files.
             noteJournal(nil)
             do throws(PersistFailure) {
                 try writeCheckpoint()
@@ -136,21 +139,22 @@ extension StoreCore {
         copies.forget()
     }
 
-    /// Writes everything to the data file, because somebody has removed or replaced files of the journal.
+    /// Checkpoints and retires the journal after its files were removed or replaced externally.
     ///
-    /// All of the journal's changes are in memory too. The next transactions create a new journal.
+    /// Nothing is lost, because the memtable holds every change in the journal. Later transactions create a new
+    /// journal.
     func replaceJournal() throws(PersistFailure) {
         options.logger.warning("Files of the journal were removed or replaced, so its changes go to the data file")
         space.makeRoomToRemove(pending: memtable.size)
         try checkpoint(keepsJournal: false)
     }
 
-    /// Whether the data file lacks some changes, or names a journal.
+    /// Whether a checkpoint is needed to make the data file self-contained.
     var isAhead: Bool { !memtable.isEmpty || superblock.journal?.id != nil }
 
-    /// Writes everything to the data file, so that it alone is the complete store; false if this fails.
+    /// Writes the final checkpoint when the store closes; returns false if that fails.
     ///
-    /// After a failure the journal keeps its records, and the next opening writes them to the data file.
+    /// After a failure the journal keeps its records, and they are replayed when the store is next opened.
     func end() -> Bool {
         guard isAhead else { return true }
         space.makeRoomToRemove(pending: memtable.size)
@@ -193,7 +197,7 @@ extension StoreCore {
             do throws(LMDBError) { try stored.renew(databases) } catch { throw .commit(error) }
         } catch {
             let failure = failure(error, after: last)
-            // A full disk may need the pages that are kept for a copy.
+            // The disk is full: release the pages that are pinned for a copy in progress, and retry.
             guard failure.error.code == .full, copies.giveWay() else { throw failure }
             return try writeCheckpoint()
         }
@@ -210,16 +214,17 @@ extension StoreCore {
         }
     }
 
-    // MARK: Beside other transactions
+    // MARK: Background checkpoints
 
-    /// Whether it is time for a checkpoint beside the next transactions, and possible.
+    /// Whether a background checkpoint is due and can be started.
     var isCheckpointDue: Bool { running == nil && journal.needsCheckpoint && memtable.tables.allSatisfy(fitsBeside) }
 
-    /// Whether a checkpoint beside transactions can write the changes of a table.
+    /// Whether a background checkpoint can write the changes of a table.
     ///
-    /// Readers would not know a new table before the checkpoint has ended. And if a damaged key in the data file is
-    /// greater than those of new blocks, the checkpoint puts these before it, but until then they are behind it. In both
-    /// cases a transaction makes the checkpoint, when the journal is full.
+    /// It cannot create a table, because readers would have no handle for it until the checkpoint is published. Nor can
+    /// it append blocks to a table whose last key is damaged and sorts after them: the memtable orders the new blocks
+    /// after that key, but LMDB would put them before it. In both cases a transaction checkpoints synchronously once
+    /// the journal is full.
     private func fitsBeside(_ table: Table, _ changes: Memtable.Changes) -> Bool {
         guard stored.databases[table] != nil else { return false }
         guard let first = changes.added.first else { return true }
@@ -230,11 +235,11 @@ extension StoreCore {
         }
     }
 
-    /// Starts a checkpoint of all changes so far beside the next transactions.
+    /// Starts a background checkpoint of all changes so far.
     func startCheckpoint() {
         var changes = memtable
         for row in journalRows(journal.id, after: lastTransaction) { changes.apply(row) }
-        // During a copy, LMDB must not overwrite the pages of the present commit.
+        // Called for its side effect: if a copy is in progress, it pins the pages of the current commit.
         _ = copies.isCopying()
         do throws(SystemError) {
             running = try RunningCheckpoint(
@@ -245,16 +250,14 @@ extension StoreCore {
                 environment
             )
         } catch {
-            // The system has no thread now, so the next transaction tries again.
+            // No thread could be started; the next transaction tries again.
             return
         }
         beginLater()
         space.isInUse = true
     }
 
-    /// Takes over the checkpoint that runs beside the transactions, if it has ended.
-    ///
-    /// `waits`: Whether to wait until it has ended.
+    /// Adopts the result of the background checkpoint if it has finished, or waits for it if `waits` is true.
     func finishCheckpoint(waits: Bool) throws(PersistFailure) {
         guard let running, waits || running.hasEnded else { return }
         self.running = nil
@@ -265,7 +268,8 @@ extension StoreCore {
         } catch {
             let failure = failure(error, after: stored.number)
             guard !failure.isOutcomeUnknown else { throw failure }
-            // Nothing is lost, since the journal has everything. When it is full, a checkpoint tries again and ends it.
+            // Nothing is lost, because the journal still has every change. The next synchronous checkpoint tries again
+            // and retires the journal.
             dropLater()
             options.logger.warning(
                 "A checkpoint has failed; the journal keeps its changes",

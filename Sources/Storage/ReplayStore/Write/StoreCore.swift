@@ -4,12 +4,12 @@ internal import RegionFailover
 package import ReplayFormat
 package import Zstd
 
-/// The store's state in memory, for write transactions.
+/// The in-memory state on which write transactions operate.
 ///
-/// It has the rows that each transaction needs, with the changes of the running one.
-///
-/// Only the ``Transactor`` uses it. After a failed transaction it goes back to the last committed changes and reads its
-/// rows again.
+/// It holds the memtable and caches the rows that every transaction needs, including the changes of the current
+/// transaction. Only the ``Transactor`` uses it, so it needs no lock; readers use ``catalog`` instead. Transactions
+/// modify this state in place. To roll one back, ``reload()`` restores the last committed memtable and rebuilds the
+/// caches from it.
 package final class StoreCore {
     let environment: Environment
     /// Reserves disk space for writes.
@@ -21,15 +21,15 @@ package final class StoreCore {
     let stored: TransactionRows
     /// All changes since the last checkpoint.
     private(set) var memtable = Memtable()
-    /// The checkpoint that is being written beside the transactions; nil if there is none.
+    /// The background checkpoint in progress; nil if there is none.
     var running: RunningCheckpoint?
     /// Whether the small blocks since the last checkpoint were merged, so that the next one can start.
     var hasMerged = false
-    /// The changes that the running checkpoint does not have; nil if there is none.
+    /// The changes since the background checkpoint began, which become the memtable when it finishes.
     private var later: Memtable?
     /// The changes of the running transaction.
     private(set) var recent: [RowChange] = []
-    /// The journal, which takes small transactions.
+    /// The write-ahead journal, which makes small transactions durable.
     var journal: StoreJournal
     /// Keeps the files consistent while another program copies them.
     var copies: CopyWatch
@@ -40,7 +40,7 @@ package final class StoreCore {
     var queues: [RegionID: QueueState] = [:] { didSet { lastQueue = nil } }
     /// The queue that was asked for last, since the next call is usually for the same one.
     private var lastQueue: QueueState?
-    /// The controller's epoch, kept here so that an append for another epoch can be refused.
+    /// The fencing epoch, cached so that an append with a stale epoch can be rejected.
     package var epoch: UInt64 = 0
     /// The limits on all queues together.
     var totalLimits = TotalLimits.unlimited
@@ -57,7 +57,7 @@ package final class StoreCore {
     var spaceRefusal: HoldfastError?
     /// Whether the last process closed the store.
     var wasClosed = true
-    /// Whether every leaf was checked since the store was opened, and no page belongs to two values.
+    /// Whether all leaf pages have been verified since the store was opened, showing that no two values share a page.
     var arePagesVerified = false
     /// The number of the last transaction in this state.
     var lastTransaction: UInt64 = 0
@@ -77,7 +77,7 @@ package final class StoreCore {
     var changes = 0
     /// The failure that aborts the whole transaction, not only the call that caused it; nil if there is none.
     var failure: HoldfastError?
-    /// Whether the transaction can succeed after a checkpoint.
+    /// Whether the failed transaction should be retried after a checkpoint.
     var needsCheckpoint = false
 
     /// Creates the state without reading any rows.
@@ -109,8 +109,8 @@ package final class StoreCore {
 
     /// Whether only a replicated log changes the store.
     ///
-    /// Limits then count raw bytes, since blocks can differ between replicas. Damaged blocks are not set aside, because
-    /// the log would not have this change.
+    /// Limits then count raw bytes, since blocks can differ between replicas. Damaged blocks are not quarantined,
+    /// because that change would not be in the log and the replicas would diverge.
     let isReplicated: Bool
 
     /// A region's queue; nil when it has none.
@@ -122,7 +122,7 @@ package final class StoreCore {
     /// The bytes that count against a queue's limits.
     func limitedBytes(_ row: RegionRow) -> UInt64 { isReplicated ? row.rawBytes : row.storedBytes }
 
-    /// Notes that the running transaction has committed, or was dropped.
+    /// Finishes the current transaction and, if it committed, publishes its changes to readers.
     func ended(committed: Bool) {
         failover?.ended(committed: committed)
         guard committed, !recent.isEmpty else { return }
@@ -144,7 +144,7 @@ package final class StoreCore {
         catalog.withLock { $0 = present }
     }
 
-    /// Drops the changes of a failed transaction, and reads the rows again.
+    /// Rolls back a failed transaction by restoring the committed memtable and rebuilding the cached rows.
     func reload() throws(HoldfastError) {
         (memtable, later) = catalog.withLock { $0.present }
         beginTransaction()
@@ -153,8 +153,9 @@ package final class StoreCore {
         takeCapacity()
     }
 
-    // Swift checks each access to a property of a class, unless no access to it lasts while other code runs. So the
-    // functions below take the values of `tail`, `recent` and `touchedQueues` out to change them.
+    // Swift enforces exclusive access to class properties at run time, unless it can prove that no other code runs
+    // during an access. To avoid those checks, the functions below move `memtable`, `recent` and `touchedQueues` into a
+    // local variable, change it, and move it back.
 
     /// Adds a change to the running transaction.
     func change(_ change: RowChange) {
@@ -207,14 +208,14 @@ package final class StoreCore {
         touchedQueues = queues
     }
 
-    /// Notes that the running transaction has committed without a checkpoint.
+    /// Records that the current transaction has committed and that its changes stay in the memtable.
     func keep() {
         lastTransaction += 1
         memtable.transaction = lastTransaction
         later?.transaction = lastTransaction
     }
 
-    /// Notes that a checkpoint has written all changes to the data file.
+    /// Empties the memtable after a synchronous checkpoint, and publishes the new state.
     func settle() {
         forgetSmallBlocks()
         lastTransaction += 1
@@ -224,20 +225,20 @@ package final class StoreCore {
         publish()
     }
 
-    /// Notes that a checkpoint of all changes so far is being written beside the next transactions.
+    /// Starts the second memtable, `later`, when a background checkpoint begins.
     func beginLater() {
         forgetSmallBlocks()
         later = Memtable()
         catalog.withLock { $0.beginLater(memtable) }
     }
 
-    /// Notes that the running checkpoint has ended, so the data file has its changes.
+    /// Replaces the memtable with `later` after the background checkpoint has succeeded.
     func settleLater() {
         memtable = exchange(&later, with: nil) ?? Memtable()
         catalog.withLock { $0.settleLater() }
     }
 
-    /// Notes that the running checkpoint has failed, so the data file lacks its changes.
+    /// Discards `later` after the background checkpoint has failed; the memtable still has every change.
     func dropLater() {
         later = nil
         catalog.withLock { $0.dropLater() }
@@ -261,14 +262,15 @@ package final class StoreCore {
         needsCheckpoint = false
     }
 
-    /// Opens every database of the store, and reads the rows that every transaction needs.
+    /// Opens every database of the store, replays the journal, and caches the rows that every transaction needs.
     ///
-    /// They include the changes that a crash has left in the journal. The next checkpoint writes these changes to the
-    /// data file. Refuses a store whose rows are older than its queues or its history.
+    /// Records that a crash left in the journal are replayed into the memtable, and the next checkpoint writes them to
+    /// the data file. Throws if the store's rows are older than its queues or its history, which indicates a lost
+    /// write.
     func load() throws(HoldfastError) {
         let (databases, unknown) = try openDatabases()
         try engine { () throws(LMDBError) in try stored.renew(databases) }
-        // Read no other row before the journal, which can have a newer value for a damaged one.
+        // Replay the journal before reading any other row, because it may have a newer value for a damaged one.
         var view = try StoreView.open(rows, unknown)
         if let note = view.superblock.journal, note.id != nil {
             (memtable, journal.last) = try JournalRecords.memtable(note, in: journal.directory, besideWriter: false)
@@ -326,7 +328,10 @@ package final class StoreCore {
     }
 }
 
-/// The state that other threads need to read a store.
+/// The committed state that the writer publishes to readers on other threads.
+///
+/// A reader begins an LMDB read transaction and then gets the memtable that belongs to that commit from
+/// ``memtable(above:)``. Together they form a consistent snapshot. The catalog never contains uncommitted changes.
 package struct StoreCatalog: Sendable {
     /// The open databases.
     private(set) var databases: [Table: Database] = [:]
@@ -335,10 +340,10 @@ package struct StoreCatalog: Sendable {
     /// The changes since the last checkpoint, and those since the running one began, without those in `recent`.
     private var memtable: Memtable
     private var later: Memtable?
-    /// The latest changes, which are added to the others when another thread reads.
+    /// The latest committed changes, which are applied to the memtables lazily, when a reader asks for them.
     ///
-    /// The next change copies a tail that a reader shares. If every transaction changed the shared tail, this copy
-    /// would cost it a tenth of its time.
+    /// A memtable is copy-on-write, so the first change after sharing it makes a partial copy. Publishing the writer's
+    /// memtable after every transaction would spend a tenth of the transaction's time on that copy.
     private var recent: [RowChange] = []
     package var store: StoreID
     /// The fencing epoch.
@@ -354,9 +359,10 @@ package struct StoreCatalog: Sendable {
     /// The most changes in `recent`, so that a reader can apply them quickly.
     private static let recentMax = 1024
 
-    /// Adds the changes of a transaction.
+    /// Publishes the changes of a committed transaction.
     ///
-    /// `present`: ``present`` with these changes.
+    /// `present` supplies the writer's memtables, which already include these changes. They replace the catalog's once
+    /// `recent` is full.
     mutating func add(_ changes: [RowChange], to present: @autoclosure () -> (Memtable, Memtable?)) {
         if recent.count < Self.recentMax {
             recent += changes
@@ -378,31 +384,32 @@ package struct StoreCatalog: Sendable {
         }
     }
 
-    /// The changes that the data file's commit `number` does not have; nil if a read must begin again.
+    /// Returns the memtable that overlays LMDB commit `number`; nil if the reader must start again.
     ///
-    /// A read begins again if its commit is older than the last checkpoint, or has a new table that ``databases`` lacks.
+    /// A reader starts again if its commit is older than the last checkpoint, or contains a new table for which
+    /// ``databases`` has no handle yet.
     mutating func memtable(above number: UInt64) -> Memtable? {
         let (memtable, later) = present
         if number == checkpoint { return memtable }
         guard number > checkpoint else { return nil }
-        // The commit is a checkpoint that has just been written: beside the transactions, or by one of them.
+        // The reader sees a checkpoint that has committed but is not published yet. A background checkpoint lacks the
+        // changes in `later`, whereas a synchronous one contains everything.
         if let later { return later }
         return memtable.tables.allSatisfy { databases[$0.table] != nil } ? Memtable() : nil
     }
 
-    /// Notes that a checkpoint of all changes so far, which are in `tail`, is being written beside the next
-    /// transactions.
+    /// Records that a background checkpoint of `memtable`, which holds all changes so far, has begun.
     mutating func beginLater(_ memtable: Memtable) {
         recent.removeAll(keepingCapacity: true)
         (self.memtable, later) = (memtable, Memtable())
     }
 
-    /// Notes that the running checkpoint has ended.
+    /// Records that the background checkpoint has succeeded.
     mutating func settleLater() {
         (memtable, later) = (present.later ?? Memtable(), nil)
         checkpoint += 1
     }
 
-    /// Notes that the running checkpoint has failed.
+    /// Records that the background checkpoint has failed.
     mutating func dropLater() { later = nil }
 }

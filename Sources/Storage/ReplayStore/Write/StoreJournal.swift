@@ -4,9 +4,15 @@ internal import Logging
 private import Platform
 internal import ReplayFormat
 
-/// The journal of a standalone store: each small transaction becomes a record, with one sync.
+/// The write-ahead journal of a standalone store, which commits each small transaction with one write and one sync.
 ///
-/// The files are created after a few small transactions, so that a short session creates none.
+/// A record is a redo entry: the transaction's number, followed by its row changes. It is synced before the transaction
+/// is reported as committed, and it stays until a checkpoint has made the same changes durable in the data file. Every
+/// committed transaction is therefore in the data file or in the journal.
+///
+/// The files are created only after the first few small transactions, so a short session creates none. Large
+/// transactions bypass the journal and are committed by a checkpoint, as are all transactions while there is no
+/// journal.
 struct StoreJournal: ~Copyable {
     let directory: String
     private let limits: Journal.Limits
@@ -14,12 +20,12 @@ struct StoreJournal: ~Copyable {
     private var journal: Journal?
     /// How many small transactions still go to the data file before a journal is created; nil if none will be created.
     private var transactionsLeft: Int?
-    /// What a record has besides its values; the next one reuses the memory.
+    /// A reusable buffer for everything in a record except the values.
     private var start: [UInt8] = []
     /// The number of the last record.
     var last: UInt64 = 0
 
-    /// Whether the last record would have needed another file.
+    /// Whether the last write was declined because the record did not fit into the active file.
     private(set) var isFileFull = false
     /// Whether the next checkpoint must remove the journal's files, because the disk is full.
     private(set) var isInTheWay = false
@@ -42,9 +48,9 @@ struct StoreJournal: ~Copyable {
         }
     }
 
-    /// The most bytes that the values of a record have together.
+    /// The maximum total size of the values in a record.
     ///
-    /// A transaction with more is cheaper to write directly to the data file.
+    /// A larger transaction is cheaper to write directly to the data file.
     private static let recordSizeMax = 256 << 10
 
     /// Whether the next transaction, unless it is large, takes only one write and one sync.
@@ -65,11 +71,11 @@ struct StoreJournal: ~Copyable {
 
     // MARK: Records
 
-    /// Writes and syncs a transaction's changes as a record; false if they need a checkpoint instead.
+    /// Writes and syncs a transaction's changes as one record; returns false if they need a checkpoint instead.
     ///
-    /// `commit`: The number of the last checkpoint, or of the one that is running.
-    /// `onlyRemoves`: Whether the record may use the space that is kept for acknowledgements.
-    /// `staysInFile`: Whether no other file may be written over. If that was needed, ``isFileFull`` is true.
+    /// `commit` is the number of the last checkpoint, or of the one in progress. `onlyRemoves` allows the record to use
+    /// the file that is reserved for acknowledgements. `staysInFile` forbids moving on to another file and overwriting
+    /// it; if that would have been necessary, ``isFileFull`` is set.
     mutating func write(
         _ changes: [RowChange],
         _ transaction: UInt64,
@@ -109,14 +115,14 @@ struct StoreJournal: ~Copyable {
         return true
     }
 
-    /// The mark of all records after a commit of the data file.
+    /// The mark that is stored in each record written after the data file's commit `commit`.
     ///
-    /// A recovery compares them if the data file has lost its row about the journal.
+    /// If the data file has lost its `journal` row, recovery uses the marks to decide which records to replay.
     static func mark(_ commit: UInt64) -> UInt32 { UInt32(truncatingIfNeeded: commit) }
 
     // MARK: Checkpoints
 
-    /// Creates the journal's files if they are due, before the checkpoint that names them.
+    /// Creates the journal's files if they are due, before the checkpoint that first refers to them.
     ///
     /// - Returns: Whether files were created.
     mutating func makeWhereDue() -> Bool {
@@ -146,16 +152,16 @@ struct StoreJournal: ~Copyable {
         }
     }
 
-    /// Lets the journal write over its records up to a number, once they are in the data file and synced.
+    /// Allows the records up to `number` to be overwritten; they must already be durable in the data file.
     mutating func free(through number: UInt64) {
         guard var journal = journal.take() else { return }
         journal.free(through: number)
         self.journal = consume journal
     }
 
-    /// Ends the journal on a full disk, so that the data file can have its space.
+    /// Marks the journal for removal at the next checkpoint, so that the data file can use its space on a full disk.
     ///
-    /// After 1,000 more small transactions a new journal is created.
+    /// A new journal is created after another 1,000 small transactions.
     mutating func makeWay() {
         isInTheWay = id != nil
         if transactionsLeft != nil { transactionsLeft = Self.transactionsAfterFullDisk }

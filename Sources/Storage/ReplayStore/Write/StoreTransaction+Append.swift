@@ -2,23 +2,23 @@ import RegionFailover
 import ReplayFormat
 
 extension StoreTransaction {
-    /// The decision about a call for one region, made before anything changes.
+    /// The admission decision for one region of a call, which is made before anything changes.
     private struct Admission {
         var queue: QueueState
         /// The indexes of the call's writes that the queue already had; they are not queued again.
         var duplicates: [Int]
         var accepted: Int
-        /// The most bytes that the call takes as stored; 0 until the search for room needs it.
+        /// An upper bound on the stored size of the call; 0 until the capacity check computes it.
         var bytes: UInt64 = 0
         /// The entries that must leave the head of the queue first.
         var excess = Excess()
-        /// The first write, if the queue had all writes of the call, and none of them waits any more.
+        /// The first write's identity if all writes were duplicates whose originals have left the queue; otherwise nil.
         var departed: WriteIdentity?
     }
 
-    /// Checks whether all calls fit together, before the first of them is queued.
+    /// Checks once whether the whole batch fits within the limits, so that the per-call checks can be skipped.
     ///
-    /// If not, each call is checked when its turn comes.
+    /// If it does not, each call is checked individually.
     func findRoomForAll(_ calls: [AppendCall]) {
         // Ignore an error here: the call that causes it gets it later.
         core.hasRoomForAll =
@@ -75,10 +75,10 @@ extension StoreTransaction {
         return try excess(of: queue, adding: entries, bytes: bytes, now: times.upperBound).isNone
     }
 
-    /// Queues the writes of the next calls with one write for the same region, until a frame is full, or something can
-    /// refuse a call.
+    /// A fast path that queues consecutive single-write calls for the same region.
     ///
-    /// The results are those of ``append(_:)``, at a fraction of the cost.
+    /// It stops when the frame is full or when a call might be rejected. The results are the same as those of
+    /// ``append(_:toWAL:)``, at a fraction of the cost.
     ///
     /// - Returns: The positions of the writes, one for each call.
     mutating func appendSingles(_ calls: [AppendCall], from start: Int) -> Range<UInt64> {
@@ -86,7 +86,7 @@ extension StoreTransaction {
             return 0..<0
         }
         let first = queue.row.nextPosition + UInt64(queue.singles.count)
-        // Take the writes out of the object, since Swift checks each access to its properties.
+        // Move the writes into a local variable to avoid Swift's exclusivity check on every access.
         var singles = Singles()
         swap(&singles, &queue.singles)
         var (accepted, bytes) = (0, 0)
@@ -136,7 +136,8 @@ extension StoreTransaction {
 
     /// Checks that each queue has room for the call, and decides which entries must leave for it.
     ///
-    /// If the call can never fit, this is the error that the caller gets, so that it does not wait for room.
+    /// An error for a call that can never fit takes precedence over the others, so that the caller does not wait in
+    /// vain.
     private mutating func findRoom(_ call: AppendCall, _ admissions: inout [Admission]) throws(HoldfastError) {
         guard !core.hasRoomForAll || call.behind != nil, admissions.contains(where: { $0.accepted > 0 }) else { return }
         var refusal = call.behind ?? core.spaceRefusal
@@ -201,8 +202,8 @@ extension StoreTransaction {
         return admission
     }
 
-    /// The indexes of the call's writes that the queue already had, in order, and the first of these writes, if none of
-    /// them waits any more.
+    /// Returns the sorted indices of the call's duplicates, and the first one's identity if no original is still
+    /// stored.
     private mutating func findDuplicates(
         _ call: AppendCall,
         _ queue: QueueState

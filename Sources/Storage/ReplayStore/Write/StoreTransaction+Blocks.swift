@@ -101,9 +101,9 @@ extension StoreTransaction {
     }
 }
 
-// Single writes have a block each, which hardly compresses. Most of them leave their queue soon. The others are merged
-// before a checkpoint moves them to the data file, where they then take as much space as writes of one call. Each
-// transaction merges one group, so that none takes long.
+// A lone write gets a block of its own, which compresses poorly. Most such blocks are acknowledged while they are still
+// in the memtable. The rest are merged before a checkpoint moves them to the data file, so that they take no more space
+// than writes from a single call. To bound latency, each transaction merges only one group.
 
 /// The small blocks that a queue has got since the last checkpoint.
 struct SmallBlocks {
@@ -158,9 +158,9 @@ struct SmallBlocks {
         taken = 0
     }
 
-    /// Takes the first neighbours that one block can replace, and that are worth a merge; nil if there are none.
+    /// Takes the next run of adjacent blocks that is long enough to be worth merging; nil if there is none.
     ///
-    /// `head`: The first position that is still queued.
+    /// `head` is the first position that is still queued.
     mutating func takeGroup(from head: UInt64) -> ArraySlice<Block>? {
         while taken < blocks.count {
             let start = taken
@@ -214,7 +214,7 @@ extension StoreTransaction {
         return false
     }
 
-    /// Puts one block in the place of a group.
+    /// Replaces a group of small blocks with one block.
     private mutating func merge(_ group: ArraySlice<SmallBlocks.Block>, _ queue: QueueState) {
         guard let first = group.first, let last = group.last else { return }
         var entries: [FrameContent.Entry] = []
@@ -230,7 +230,7 @@ extension StoreTransaction {
         core.change(RowChange(.append, table, key: Key.number(position), value: header.block(with: frame.bytes)))
         queue.row.storedBytes -= min(queue.row.storedBytes, group.reduce(0) { $0 + $1.storedBytes })
         queue.row.storedBytes += UInt64(header.blockSize + 8)
-        // They may be those of the first small block.
+        // The cached head entries may belong to the first of the replaced blocks.
         queue.headEntries = nil
         change(queue)
         FaultPoint.reach(.blocksMerge)

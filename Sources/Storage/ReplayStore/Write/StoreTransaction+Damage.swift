@@ -3,12 +3,12 @@ private import Platform
 internal import RegionFailover
 internal import ReplayFormat
 
-// How the head of a queue passes damaged and missing blocks.
+// How the head of a queue skips damaged and missing blocks.
 
 extension StoreTransaction {
     /// Throws if a replica's queue needs a repair.
     ///
-    /// The log does not have this change, so the replica would differ from the others.
+    /// A repair is not a command in the replicated log, so making it would cause the replica to diverge.
     func checkNoRepair(
         _ block: VerifiedBlock?,
         at position: UInt64?,
@@ -89,12 +89,12 @@ extension StoreTransaction {
         return try markResync(queue, now: now)
     }
 
-    /// Counts the bytes of a queue again after damage, because the sizes in a damaged block are not reliable.
+    /// Recomputes a queue's byte counts after damage, because the sizes in a damaged block cannot be trusted.
     ///
-    /// If other blocks are damaged too, some of the missing bytes are theirs. The removed block then counts with the
-    /// size that it stated, `claim`, but never with more than all missing bytes.
+    /// If other blocks are damaged too, some of the unaccounted bytes are theirs. The removed block is then charged the
+    /// size that its header claims, `claim`, capped at the unaccounted total.
     ///
-    /// Returns the raw bytes that were removed.
+    /// Returns the number of raw bytes that were removed.
     mutating func recount(_ queue: QueueState, without claim: UInt64) throws(HoldfastError) -> UInt64 {
         var (rawBytes, storedBytes): (UInt64, UInt64) = (0, 0)
         var isWhole = true

@@ -85,7 +85,8 @@ extension StoreTransaction {
     }
 
     mutating func putDeadLetter(_ row: DeadRow, at position: UInt64, of queue: QueueState) throws(HoldfastError) {
-        // The index only learns letters after its last one, and an operator may have parked that one ahead of the cursor.
+        // The index only picks up dead letters after the last one it knows. An operator may have parked that one ahead
+        // of the cursor, so reset the index if this one precedes it.
         if position < queue.waiting.letters.next { queue.waiting.letters = IdentityIndex() }
         try put(row.encoded(), key: Key.number(position), in: .dead(queue.row.number))
     }
@@ -144,7 +145,8 @@ extension StoreTransaction {
             let (first, last) = (range.lowerBound, range.upperBound)
             var row = LostRow(reason: reason, at: now, entries: last - first + 1, rawBytes: rawBytes, anchor: .zero)
             let key = Key.lost(queue.region, queue: queue.row.number, first: first, last: last)
-            // This row replaces that of the parked entries, so it must go on to explain their gap.
+            // This row overwrites the one for the parked entries, so it must keep the anchor that accounts for their
+            // gap.
             if reason == .discarded, let parked = try self.row(key, in: .lost) {
                 row.anchor = (try? LostRow(decoding: parked.span))?.anchor ?? .zero
             }
@@ -208,7 +210,7 @@ extension StoreTransaction {
         return Settled(count: count, isLast: retry.isLast)
     }
 
-    /// Throws `full` if other entries would have to leave the queue for the dead letters.
+    /// Throws `full` if requeueing the dead letters would exceed a limit; queued entries are never dropped for them.
     private func checkRoom(for retry: DeadLetterRetry, in queue: QueueState) throws(HoldfastError) {
         let (region, count) = (queue.region, UInt64(retry.positions.count))
         let bytes = core.isReplicated ? retry.rawBytes : retry.bytes

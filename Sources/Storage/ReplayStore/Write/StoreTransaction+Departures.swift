@@ -29,7 +29,7 @@ extension StoreTransaction {
         }
     }
 
-    /// Does the same for all entries of a queue.
+    /// Logs all entries of a queue, unless they were delivered or became dead letters.
     mutating func logAll(of queue: QueueState, as departure: Departure) throws(HoldfastError) {
         // The reset of a write-ahead log discards queues of any length, and must not wait until they are read.
         guard case .undelivered = departure, !core.superblock.hasWAL else { return }

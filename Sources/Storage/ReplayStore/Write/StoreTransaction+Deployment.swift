@@ -1,7 +1,7 @@
 package import RegionFailover
 package import ReplayFormat
 
-// Changes of the queues that belong to commands of the failover machine.
+// The changes to queues that accompany commands of the failover state machine.
 
 extension StoreTransaction {
     /// Refuses a configuration in which the shares of all regions are more than 100 % together.
@@ -37,7 +37,7 @@ extension StoreTransaction {
         }
         for region in new.regions where !regions.contains(region) {
             try addRegion(region, limits: limits ?? .unlimited)
-            // The region must not become the primary until its database has answered with a position of the log.
+            // The region must not become the primary until its database has reported its position in the log.
             if core.superblock.hasWAL { _ = try markResync(try queue(region), now: now) }
         }
         try trimHistory()
@@ -80,7 +80,7 @@ extension StoreTransaction {
     package mutating func setReplaySettings(_ settings: ReplaySettings, of region: RegionID) throws(HoldfastError) {
         let queue = try queue(region)
         try put(settings.encoded(), key: Key.replaySettings(region), in: .controller)
-        // Also write a new time: it shows which of two copies of this row's page is the newer one.
+        // Also store a new time, which identifies the newer of two copies of this row's page.
         touch()
         change(queue)
     }

@@ -118,8 +118,8 @@ extension StoreTransaction {
 
     /// Adds a dropped range to the table `lost`.
     ///
-    /// If the range directly follows an earlier one, both become one row. So a queue that is full for a week has one
-    /// row, not one for each write.
+    /// A range that directly follows an earlier one with the same reason is merged into its row, so a queue that stays
+    /// full does not add a row for every write.
     private mutating func noteDropped(
         _ positions: ClosedRange<UInt64>,
         _ row: LostRow,

@@ -125,7 +125,8 @@ extension StoreTransaction {
             do throws(HoldfastError) {
                 found = try headBlock(of: queue, now: now)
             } catch {
-                // Everything up to here has left. The next reader gets the error for the damaged block.
+                // All requested entries have been removed, so succeed. The next reader gets the error for the damaged
+                // block.
                 guard case .to(let position) = move, queue.row.headPosition >= position, isRefusal(error) else {
                     throw error
                 }
@@ -262,8 +263,8 @@ extension StoreTransaction {
     ///
     /// On return the cursor is inside this block.
     ///
-    /// Damaged and missing blocks are skipped, so that one of them does not stop the replay to a region. Their
-    /// positions go to the table `lost`, and the region needs a resync.
+    /// Damaged and missing blocks are quarantined, so that they do not block the region's replay. Their positions go to
+    /// the table `lost`, and the region needs a resync.
     ///
     /// `decoding`: Whether a block also counts as damaged if its checksum is right but its frame cannot be decoded.
     mutating func headBlock(
@@ -317,8 +318,8 @@ extension StoreTransaction {
                 _ = try recount(queue, without: 0)
                 continue
             }
-            // The blocks before and after a damaged block show where it begins and ends. It does not reach beyond the
-            // queue's end.
+            // The header of a damaged block cannot be trusted, so infer its range from its neighbours and the queue's
+            // end.
             let begin = first.position < row.nextPosition ? max(first.position, row.headPosition) : row.headPosition
             let end = second.map { $0 > begin ? min($0, limit) : limit } ?? limit
             if begin > row.headPosition {

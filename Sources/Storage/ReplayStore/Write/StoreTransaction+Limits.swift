@@ -2,10 +2,10 @@ package import RegionFailover
 package import ReplayFormat
 
 extension StoreTransaction {
-    /// How far a queue must shrink before an append; nil for each limit that already holds.
+    /// The targets to which a queue must shrink before an append; nil for each limit that is already met.
     ///
-    /// These are final values, not amounts to remove. So they stay right when another limit has already removed
-    /// entries.
+    /// These are absolute targets rather than amounts to remove, so they remain correct after enforcing another limit
+    /// has removed entries.
     struct Excess {
         /// The most entries that can stay.
         var entriesAtMost: UInt64?
@@ -143,7 +143,7 @@ extension StoreTransaction {
 
     /// Drops what the next append to a region would drop, and returns how many entries.
     ///
-    /// On a full disk no append can do this, since it is refused before.
+    /// On a full disk an append is rejected before it drops anything, so this is needed to free the space.
     package mutating func dropExcess(of region: RegionID, now: Timestamp) throws(HoldfastError) -> UInt64 {
         let queue = try queue(region)
         guard queue.row.limits.overflow == .dropOldest else { return 0 }
@@ -158,10 +158,11 @@ extension StoreTransaction {
 
     // MARK: All queues together
 
-    /// Checks whether a call fits into the total limits, without the shares that are kept for other regions.
+    /// Checks a call against the total limits, excluding the shares that are reserved for other regions.
     ///
-    /// `needs`: What the call adds to each of its regions, in bytes as stored and in entries.
-    /// - Returns: How far the queues must shrink that drop their oldest entries.
+    /// `needs` is what the call adds to each of its regions, in stored bytes and in entries.
+    ///
+    /// - Returns: The targets to which queues with the `dropOldest` policy must shrink.
     func totalExcess(
         _ needs: [(region: RegionID, bytes: UInt64, entries: UInt64)]
     ) throws(HoldfastError) -> [RegionID: Excess] {
@@ -184,7 +185,7 @@ extension StoreTransaction {
         return excess
     }
 
-    /// How far each region must shrink that is over its limit; throws `full` for the first region that refuses instead.
+    /// Returns a target size for each region that exceeds its allowance; throws `full` if one cannot drop entries.
     private func allowed(
         _ limit: UInt64,
         _ unit: String,
@@ -225,7 +226,7 @@ extension StoreTransaction {
         core.totalLimits = limits
         let key = Key.controller(ControllerRows.Name.limits.rawValue)
         try put(limits.encoded(), key: key, in: .controller)
-        // Also write a new time: it shows which of two copies of this row's page is the newer one.
+        // Also store a new time, which identifies the newer of two copies of this row's page.
         touch()
         for queue in core.queues.values { change(queue) }
     }

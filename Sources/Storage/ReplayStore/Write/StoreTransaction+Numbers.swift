@@ -1,11 +1,11 @@
 internal import RegionFailover
 internal import ReplayFormat
 
-// The store numbers the writes of callers that have no log of their own.
+// The store assigns identities to the writes of callers that have no log of their own.
 //
-// Receivers drop a write whose identity they know. So a number must never be used for a second write, also not by a
-// copy of the store. The origin has the store's UUID and the number of a queue, which no other queue ever gets. The
-// table `seen` has the last sequence, so there is nothing else to store.
+// Receivers deduplicate by identity, so an identity must never be assigned twice, not even by a copy of the store. The
+// origin consists of the store's UUID and a queue number, which is never reused. The last sequence is already in the
+// table `seen`, so no separate counter is stored.
 
 extension StoreTransaction {
     /// The call with an identity for each of its writes.
@@ -53,11 +53,12 @@ extension StoreTransaction {
         return NewWrite.numbered(writes, from: first)
     }
 
-    /// The lowest sequence that a store gives after it was opened.
+    /// The lowest sequence that a store assigns after it has been opened.
     ///
-    /// A disk can be set back to an older snapshot, and a copied directory has the same UUID. Both would give numbers
-    /// again that the receivers know. So the sequences go on from the present time, unless they did so in the last ten
-    /// minutes: each jump takes a row in the table `seen`.
+    /// A disk can be rolled back to an older snapshot, and a copied directory has the same UUID. Either would reassign
+    /// sequences that receivers have already seen. Numbering therefore jumps ahead to a value derived from the current
+    /// time, unless the last sequence is within ten minutes of that value, because each jump costs a row in the table
+    /// `seen`.
     private static func start(after last: UInt64, at now: Timestamp) -> UInt64 {
         let present = WriteIdentity.firstSequence(at: now)
         return last < present && present - last > 600_000 * WriteIdentity.sequencesPerMillisecond ? present : 0

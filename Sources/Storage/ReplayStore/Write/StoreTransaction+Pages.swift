@@ -3,8 +3,8 @@ internal import Pages
 internal import RegionFailover
 import ReplayFormat
 
-// When LMDB removes a value, it frees the pages that the leaf names for it. If a bit of the leaf is wrong, they can be
-// the pages of another block, and the next commit would overwrite that block.
+// When LMDB removes a large value, it frees the overflow pages that the leaf refers to. After a bit flip in the leaf,
+// those may be the pages of another block, which the next commit would then overwrite.
 
 extension StoreTransaction {
     /// Throws if two values in the data file have the same pages.
@@ -23,9 +23,9 @@ extension StoreTransaction {
         core.arePagesVerified = true
     }
 
-    /// Whether the transaction can continue after `error`.
+    /// Returns whether the transaction can continue after `error`, and clears its failure if so.
     ///
-    /// It can if nothing failed but the removal of a value, which was refused because LMDB would have freed pages of
+    /// It can continue if the only failure was a removal that was refused because LMDB would have freed the pages of
     /// other values.
     func isRefusal(_ error: HoldfastError) -> Bool {
         guard error.code == .damaged, core.failure == error else { return false }
@@ -41,7 +41,7 @@ extension StoreTransaction {
         let hasLargeValues: Bool
         do throws(LMDBError) {
             hasLargeValues = try core.stored.hasLargeValues(table)
-            // A checkpoint that must fail would block the other regions too.
+            // Verify now: a checkpoint that is bound to fail would block the other regions too.
             if hasLargeValues { try core.stored.verifyPairs(of: table) }
         } catch {
             throw failed(error)

@@ -2,14 +2,15 @@ private import Bytes
 internal import RegionFailover
 import ReplayFormat
 
-// A write whose identity was accepted before is a repetition, or by mistake a different write. A comparison with the
-// waiting write of that identity shows which. The search changes nothing, so the call can still be refused.
+// A write with an identity that was accepted before is either a retry or a different write that reuses the identity by
+// mistake. Comparing it with the undelivered original distinguishes the two. The search changes nothing, so the call
+// can still be rejected.
 
 extension StoreTransaction {
     /// Finds the waiting writes that have the same identities as `writes`.
     ///
-    /// Damaged entries are not found. Then the accepted identities decide alone, so the write still counts as a
-    /// duplicate.
+    /// If the original is damaged, it is not found, and the write counts as a duplicate on the basis of its identity
+    /// alone.
     func find(_ writes: inout RepeatedWrites, in queue: QueueState) throws(HoldfastError) {
         for (offset, write) in queue.singles.writes.enumerated() where !writes.isDone {
             writes.compare(with: write, at: queue.row.nextPosition + UInt64(offset), isDeadLetter: false)
@@ -97,7 +98,7 @@ extension StoreTransaction {
         try search(around: start, for: &writes, queue)
     }
 
-    /// Searches a few blocks before and after a position, since calls at the same time can be queued out of order.
+    /// Searches a few blocks before and after a position, since concurrent calls can be queued out of order.
     private func search(
         around position: UInt64,
         for writes: inout RepeatedWrites,

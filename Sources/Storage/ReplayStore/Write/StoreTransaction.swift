@@ -4,12 +4,14 @@ private import Platform
 package import RegionFailover
 package import ReplayFormat
 
-/// A write transaction, which makes every change of the store.
+/// A write transaction, through which every change to the store is made.
 ///
-/// It changes the tail in memory. The end of the transaction makes these changes durable.
+/// Its methods modify the memtable. The changes become durable, and visible to readers, only when the transaction
+/// commits.
 ///
-/// A method that refuses its caller has changed nothing. If LMDB fails, the method sets `core.failure`, and the whole
-/// transaction is dropped.
+/// Several callers share one transaction, so there are two kinds of error. A method that rejects a call must do so
+/// before it changes anything, and the transaction continues for the others. A storage failure sets `core.failure`,
+/// which aborts the whole transaction.
 package struct StoreTransaction: RowReader, ~Copyable {
     package let core: StoreCore
     package var storeID: StoreID { core.superblock.store }
@@ -23,13 +25,13 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// The transaction's number: one more than that of the last one that committed.
     var number: UInt64 { core.lastTransaction + 1 }
 
-    /// Drops the transaction because of `error`, unless an earlier failure has done so, and returns `error`.
+    /// Marks the transaction as failed with `error`, unless it has already failed, and returns `error`.
     func failed(_ error: HoldfastError) -> HoldfastError {
         core.failure = core.failure ?? error
         return error
     }
 
-    /// Drops the transaction because LMDB failed.
+    /// Marks the transaction as failed because of an LMDB error.
     func failed(_ error: LMDBError) -> HoldfastError { failed(HoldfastError(error)) }
 
     // MARK: Rows
@@ -77,9 +79,9 @@ package struct StoreTransaction: RowReader, ~Copyable {
         return kind == .append
     }
 
-    /// Gives the last block of a queue in the data file its own key again, where a damaged key is too great.
+    /// Restores the key of a queue's last block in the data file if damage has made that key too large.
     ///
-    /// Otherwise the next checkpoint would put new blocks before it. They would seem to follow missing ones.
+    /// Otherwise the next checkpoint would sort new blocks before it, and they would appear to follow a gap.
     private mutating func correctLastKey(_ wrong: [UInt8], of queue: QueueState) throws(HoldfastError) {
         let table = Table.queue(queue.row.number)
         guard !core.isReplicated, core.memtable[table]?.pair(wrong) == nil,
@@ -176,8 +178,8 @@ package struct StoreTransaction: RowReader, ~Copyable {
 
     /// Removes the first block of a queue, whose key may be damaged.
     ///
-    /// A newer block can have the same key. So the block is removed by its place in the data file. If the changes since
-    /// the last checkpoint make this place unclear, the transaction is repeated after a checkpoint.
+    /// A newer block can have the same key. So the block is removed by its physical order in the data file rather than
+    /// by key. If changes in the memtable make that ambiguous, the transaction is retried after a checkpoint.
     mutating func deleteMisnamed(_ position: UInt64, of queue: UInt32) throws(HoldfastError) {
         let (key, table) = (Key.number(position), Table.queue(queue))
         try verifyPages()

@@ -3,12 +3,19 @@ internal import Logging
 internal import Platform
 private import RegionFailover
 
-/// Runs the work that callers have added to a ``GroupCommit``, one transaction after the other.
+/// Executes the batches that ``GroupCommit`` forms, one transaction at a time.
 ///
-/// It runs on the writer thread, or on that of a caller.
+/// For each batch it reserves disk space, applies the controls and then the appends to the memtable, makes the changes
+/// durable with one journal record or one checkpoint, publishes them to readers, and only then resumes the callers. It
+/// also starts background checkpoints and adopts their results between transactions.
 ///
-/// It is `@unchecked`, since the compiler cannot know that ``GroupCommit/transactor`` has the only reference to it,
-/// behind a lock.
+/// The invariant is that no caller sees a success before its changes are durable, which for a replica means that the
+/// replicated log has them. A call that is rejected before it changes anything fails alone. Any other error rolls back
+/// the transaction and fails every call in it. If the outcome of a commit is unknown, the state in memory may no longer
+/// match the disk, so the store is poisoned and must be reopened.
+///
+/// The class is `@unchecked Sendable` because it runs on either the writer thread or a caller's thread, and the
+/// compiler cannot see that every use goes through the lock ``GroupCommit/transactor``.
 final class Transactor: @unchecked Sendable {
     /// The results of a transaction.
     private struct Ended {
@@ -27,11 +34,11 @@ final class Transactor: @unchecked Sendable {
     private let collector: GroupCommit
     private let core: StoreCore
     private let metrics = StoreMetrics()
-    /// How many callers have got an answer since the last transaction began; they usually call again at once.
+    /// The number of callers that the current batch has resumed, most of which will submit again at once.
     private var told = 0
     /// How long the last commit took.
     private var commitNanoseconds: UInt64 = 0
-    /// How long a commit takes while nothing else slows the disk down; nil before the first one.
+    /// An estimate of the commit latency on an otherwise idle disk; nil before the first commit.
     private var usualNanoseconds: UInt64?
 
     init(_ collector: GroupCommit, _ core: StoreCore) {
@@ -47,16 +54,16 @@ final class Transactor: @unchecked Sendable {
         collector.transactor.withLock { $0 = nil }
     }
 
-    /// The longest commit for which a caller runs the transaction itself, since it blocks a thread of its pool.
+    /// The commit latency up to which a caller may run the transaction itself and block a cooperative pool thread.
     private static let ledNanosecondsMax: UInt64 = 500_000
 
-    /// What follows a transaction.
+    /// The batching parameters for the next transaction.
     struct Next {
         /// Whether a caller may run the next transaction on its own thread.
         var canBeLed = false
-        /// The number of callers that were answered, and may call again at once.
+        /// The number of callers that were just resumed and may submit again at once.
         var callers = 0
-        /// When the next transaction stops waiting for them.
+        /// The monotonic deadline, in nanoseconds, at which the next transaction stops waiting for them.
         var waitsUntil: UInt64 = 0
     }
 
@@ -67,18 +74,19 @@ final class Transactor: @unchecked Sendable {
 
     // MARK: Transactions
 
-    /// Runs work that was waiting together.
+    /// Runs one batch, and then starts a background checkpoint if one is due.
     func perform(_ work: GroupCommit.Work) -> Next {
         told = 0
         runAll(work)
-        // Work that only removes merges no blocks, since this would take more space at first.
+        // Small blocks are normally merged before a checkpoint. A batch that only removes data skips the merge, which
+        // would temporarily need more space.
         if core.isCheckpointDue, !core.isMergeDue || work.onlyRemoves, collector.staged.withLock({ $0.poison == nil }) {
             core.startCheckpoint()
         }
         return Next(canBeLed: canBeLed, callers: told, waitsUntil: System.monotonicNanoseconds + 2 * commitNanoseconds)
     }
 
-    /// Runs the work in one transaction, unless the disk is full.
+    /// Runs the batch as one transaction, or call by call if the disk is nearly full.
     private func runAll(_ work: GroupCommit.Work) {
         if let poison = collector.staged.withLock({ $0.poison }) { return refuse(work, poison) }
         guard core.space.watch.isUnchanged() || findFiles(for: work) else { return }
@@ -87,12 +95,11 @@ final class Transactor: @unchecked Sendable {
         guard !work.appends.isEmpty || !adding.isEmpty else { return run(work) }
         if makeRoom(for: work, adding) { return run(work) }
         if core.running != nil {
-            // After the running checkpoint, its changes need no more space.
+            // Once the background checkpoint has finished, its changes no longer need reserved space.
             guard finishCheckpoint(waits: true, work) else { return }
             if makeRoom(for: work, adding) { return run(work) }
         }
-        // The disk is full. Run the work that makes room first. Then run each call that may fit in a transaction of its
-        // own.
+        // The disk is full. Run the work that frees space first, and then each remaining call in its own transaction.
         core.journal.makeWay()
         _ = core.copies.giveWay()
         let removing = work.controls.filter(\.puts.isEmpty)
@@ -114,7 +121,7 @@ final class Transactor: @unchecked Sendable {
         for (call, waiting) in zip(work.appends.calls, work.appends.waiting) {
             var append = GroupCommit.Appends()
             append.add(call, waiting)
-            // Run the call even without disk space: it gets this error only if it needs room.
+            // Run the call even without disk space, because it may need none, for example if it has only duplicates.
             if case .none(let error) = core.space.makeRoom(for: [call], [], pending: core.memtable.size) {
                 core.spaceRefusal = error
             }
@@ -133,10 +140,10 @@ final class Transactor: @unchecked Sendable {
         return true
     }
 
-    /// Takes over the checkpoint beside the transactions, if it has ended; false if the work was refused for its
-    /// failure.
+    /// Adopts the result of the background checkpoint if it has finished, or waits for it if `waits` is true.
     ///
-    /// `waits`: Whether to wait until it has ended.
+    /// Returns false if the checkpoint's outcome is unknown, in which case the store is poisoned and `work` is
+    /// rejected.
     private func finishCheckpoint(waits: Bool, _ work: GroupCommit.Work) -> Bool {
         do throws(StoreCore.PersistFailure) {
             try core.finishCheckpoint(waits: waits)
@@ -147,9 +154,9 @@ final class Transactor: @unchecked Sendable {
         }
     }
 
-    /// Searches for the store's files; false if the work was refused because some have left their places.
+    /// Checks that the store's files are still at their paths; rejects `work` and returns false if they are not.
     ///
-    /// A lost file of the journal does no harm: everything then goes to the data file.
+    /// A missing journal file is harmless, because the memtable is then checkpointed to the data file.
     private func findFiles(for work: GroupCommit.Work) -> Bool {
         if let gone = core.space.place.gone {
             refuse(work, gone)
@@ -176,9 +183,9 @@ final class Transactor: @unchecked Sendable {
         end: { _ in }
     )
 
-    /// Runs one transaction.
+    /// Runs one transaction and delivers its results.
     ///
-    /// `isRepeated`: Whether it has failed before a checkpoint.
+    /// `isRepeated` is true for the single retry of a transaction that needed a checkpoint first.
     private func run(_ work: GroupCommit.Work, isRepeated: Bool = false) {
         if let poison = collector.staged.withLock({ $0.poison }) { return refuse(work, poison) }
         if work.onlyRemoves, !core.space.makeRoomToRemove(pending: core.memtable.size) {
@@ -199,7 +206,8 @@ final class Transactor: @unchecked Sendable {
         }
         if let nanoseconds = ended.commitNanoseconds {
             commitNanoseconds = nanoseconds
-            // One fast commit shows what the disk can do, but a few slow ones say little about it.
+            // Track the minimum: one fast commit lowers the estimate at once, but a slow one raises it by at most an
+            // eighth.
             usualNanoseconds = usualNanoseconds.map { min(nanoseconds, $0 + $0 / 8) } ?? nanoseconds
             metrics.committed(
                 calls: work.controls.count + work.appends.count,
@@ -210,10 +218,9 @@ final class Transactor: @unchecked Sendable {
         tell(work, ended)
     }
 
-    /// Runs the work in one transaction, and commits it.
+    /// Applies the work in one transaction, and commits it.
     ///
-    /// On return without a failure everything is on the disk. A replica may write it with a later commit, since its log
-    /// has it.
+    /// If this returns nil, the changes are durable. A replica may hold them only in memory, because its log has them.
     private func attempt(_ work: GroupCommit.Work, _ ended: inout Ended) -> Failure? {
         do throws(HoldfastError) {
             var transaction = StoreTransaction(core)
@@ -266,14 +273,14 @@ final class Transactor: @unchecked Sendable {
         do throws(HoldfastError) {
             return .queued(try transaction.append(call))
         } catch {
-            // A refusal affects only its caller. An error after a change could be a failure, so the whole transaction
-            // is dropped.
+            // A rejection affects only its caller, but an error after a change would leave a partial update, so it
+            // aborts the whole transaction.
             if transaction.core.failure != nil || transaction.core.changes != before { throw error }
             return .refused(error)
         }
     }
 
-    // MARK: Answers
+    // MARK: Results
 
     private func tell(_ work: GroupCommit.Work, _ ended: Ended) {
         let queues = core.touchedQueues
