@@ -35,7 +35,8 @@ extension Journal {
                 try body(next, trace.sector.mark, content)
                 last = next
             } else if besideWriter, lookedAgainAfter != last, scan.records.keys.contains(where: { $0 > last }) {
-                // The scan takes time, so it can have missed a record and found the one after it.
+                // The scan is not atomic: it may have missed a record that was being written and found the next one.
+                // Rescan once.
                 scan = try whole(directory, id)
                 lookedAgainAfter = last
             } else {
@@ -69,13 +70,13 @@ extension Journal {
         return besideWriter ? .gone(next) : .damaged(scan.damage(after: last))
     }
 
-    /// Reads what is left of a damaged journal, for a recovery.
+    /// Reads whatever is still intact in a damaged journal, for recovery.
     ///
     /// - Parameters:
-    ///   - directory: The directory with the files.
-    ///   - id: The journal's identity; nil if it is unknown. The first readable file then has it.
-    ///   - number: The last record that is not needed; nil if it is unknown.
-    ///   - isNeeded: If the number is unknown, whether a record with this mark is needed.
+    /// -_directory: The directory with the files.
+    /// -_id: The journal's identity; if nil, it is taken from the first readable file.
+    /// -_number: The last record that is not needed; nil if it is unknown.
+    /// -_isNeeded: If `number` is nil, decides whether a record with this mark is needed.
     /// - Returns: Every undamaged record that is needed, and all damage; nil if no identity is known.
     package static func salvage(
         in directory: String,
@@ -96,7 +97,7 @@ extension Journal {
             remains.records.append((number, content))
             last = number
         }
-        // Bytes that cannot be read are listed already, and can be the end of the journal.
+        // Unreadable bytes are already listed as losses, and they may be where the journal ends.
         if remains.losses.isEmpty, !needed.isEmpty || number != nil,
             case .damaged(let damage) = end(scan, after: last, neededAfter: number ?? last, besideWriter: false)
         {

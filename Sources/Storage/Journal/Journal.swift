@@ -1,17 +1,25 @@
 private import Platform
 
-/// A journal for writing: numbered records in preallocated files, which are reused.
+/// The writing side of a write-ahead journal: consecutively numbered records in preallocated files that are recycled.
 ///
-/// Start a record with ``begin()``, and add its content with ``add(_:)``. The record is on the disk when
-/// ``write(mark:usesReserve:staysInFile:)`` returns. ``free(through:)`` allows the files of older records to be reused.
-/// A journal is not continued after a restart: read its records with ``read(in:id:after:besideWriter:_:)``, apply them
-/// to the data file, remove the journal's files, and create a new journal.
+/// The files are filled with zeros when they are created, so a write changes no file system metadata and a record costs
+/// one write and one data sync. Each record starts on a page boundary and lies within one file, and there is a single
+/// writer that syncs each record before it writes the next. Two invariants follow: a page that holds a durable record
+/// is not written again until the record has been freed, and after a crash only the newest record can be torn. Any
+/// other incomplete record that is still needed is damage.
+///
+/// Start a record with ``begin()``, and add its content with ``add(_:)``. The record is durable when
+/// ``write(mark:usesReserve:staysInFile:)`` returns. After a checkpoint, ``free(through:)`` allows the files of older
+/// records to be reused. One free file is held in reserve for records that only delete data.
+///
+/// A journal is never appended to after a restart. Read its records with ``read(in:id:after:besideWriter:_:)``, apply
+/// them to the data file, remove the files, and create a new journal.
 ///
 /// `Sector.swift` describes the format.
 package struct Journal: ~Copyable, Sendable {
     /// The sizes of a journal.
     package struct Limits: Sendable, Hashable {
-        /// The size of each file: whole pages of 4,096 bytes, from two of them to 1 GiB.
+        /// The size of each file, which must be a multiple of 4,096 bytes between 8 KiB and 1 GiB.
         package var fileSizeBytes: Int
         /// The number of files, including the reserve; at least two.
         package var files = 4
@@ -95,7 +103,7 @@ package struct Journal: ~Copyable, Sendable {
 
     // MARK: Records
 
-    /// The most bytes of content in a record: about 1.4 MiB for files of 1.5 MiB.
+    /// The maximum size of a record's content: about 1.4 MiB for files of 1.5 MiB.
     package var contentSizeMax: Int {
         (limits.fileSizeBytes - Sector.pageSize) / Sector.size * Sector.contentSizeMax
     }
@@ -200,19 +208,19 @@ package struct Journal: ~Copyable, Sendable {
     /// Whether the active file has room for `size` more bytes.
     private func fits(_ size: Int) -> Bool { size <= limits.fileSizeBytes - offset }
 
-    /// Whether somebody has removed or replaced a file, so that records are lost.
+    /// Whether a file was removed or replaced externally, so that its records would not survive a crash.
     package var hasLostFile: Bool { disk.hasLostFile }
 
-    /// Whether a file is full of records that have not been freed.
+    /// Whether a file other than the active one has unfreed records, which means that a checkpoint is due.
     package var hasFullFile: Bool { lastNumbers.indices.contains { $0 != active && !isFree($0) } }
 
     private func isFree(_ file: Int) -> Bool { lastNumbers[file] <= freed }
 
     private func countFree(besides file: Int?) -> Int { lastNumbers.indices.count { $0 != file && isFree($0) } }
 
-    /// Allows all files to be reused whose records have this number or a lower one.
+    /// Frees the records up to `number`, so that files that contain only such records can be reused.
     ///
-    /// Call it only after the records are in the data file, and synced.
+    /// Call this only after the records are durable in the data file.
     package mutating func free(through number: UInt64) {
         precondition(number < nextNumber, "record \(number) is to be freed, and the next one is \(nextNumber)")
         freed = max(freed, number)
@@ -243,7 +251,7 @@ package struct Journal: ~Copyable, Sendable {
     ///
     /// Call it only once the data file has all of its records, and only as the store's writer: it lists the directory.
     package static func removeFiles(in directory: String) throws(JournalError) {
-        // Most openings find no files, and one listing is faster than a look for each name.
+        // There are usually no files, and listing the directory once is faster than probing each name.
         if let names = try? FileSystem.names(in: directory), !names.contains(where: JournalDirectory.isOwn) { return }
         try system { () throws(SystemError) in
             let paths = indexes(in: directory).map { JournalDirectory.path($0, in: directory) }
@@ -253,12 +261,13 @@ package struct Journal: ~Copyable, Sendable {
         }
     }
 
-    /// The most files that a journal has.
+    /// The maximum number of files in a journal.
     static let filesMax = 16
 
-    /// The indexes of the files in a directory, in order.
+    /// The indices of the journal files in a directory, in order.
     ///
-    /// It looks for each possible name. A store takes every program that lists its directory for one that copies it.
+    /// This probes each possible name instead of listing the directory, because an open store interprets a listing as
+    /// the start of a copy.
     static func indexes(in directory: String) -> [Int] {
         (0..<filesMax).filter { FileSystem.exists(JournalDirectory.path($0, in: directory)) }
     }

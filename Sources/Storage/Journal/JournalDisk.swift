@@ -14,17 +14,17 @@ package protocol JournalDisk: Sendable {
     /// Returns when all written data of the file is on the disk.
     func sync(_ file: Int) throws(SystemError)
 
-    /// Whether somebody has removed or replaced a file.
+    /// Whether a file was removed or replaced externally.
     var hasLostFile: Bool { get }
 }
 
 /// The files of a journal in a directory.
 struct JournalDirectory: JournalDisk {
     let path: String
-    /// Whether to use direct writes, which bypass the system's cache and return when the data is on the disk.
+    /// Whether to use `O_DIRECT | O_DSYNC`, so that a write bypasses the page cache and needs no separate sync.
     let prefersDirect: Bool
     private var files: [(file: File, isDirect: Bool)] = []
-    /// The place of each file.
+    /// The path and identity of each file, for detecting that it was removed or replaced.
     private var places: [(path: String, identity: FileIdentity)] = []
 
     init(path: String, prefersDirect: Bool) {
@@ -73,7 +73,8 @@ struct JournalDirectory: JournalDisk {
         do throws(SystemError) {
             try file.allocate(from: 0, to: Int64(size))
         } catch {
-            // Without support for allocation, writing the zeros allocates the space, but possibly in more pieces.
+            // If the file system cannot preallocate, writing the zeros allocates the space, possibly with more
+            // fragmentation.
             guard error.number == EOPNOTSUPP else { throw error }
         }
         let zeros = [UInt8](repeating: 0, count: min(size, 1 << 20))

@@ -75,18 +75,17 @@ func system<Value>(_ body: () throws(SystemError) -> Value) throws(JournalError)
     do throws(SystemError) { return try body() } catch { throw .system(error) }
 }
 
-/// How a journal ended, when it was read.
+/// The state in which a reader found the end of the journal.
 package enum JournalEnd: Sendable, Hashable {
     /// All records are complete.
     case clean
-    /// The last record, with this number, is unfinished: it was never acknowledged.
+    /// The last record, which has this number, is a torn write and was never reported as durable.
     case torn(UInt64)
-    /// A record is damaged that was acknowledged, or may have been; the records after it were not read.
+    /// A record that was, or may have been, reported as durable is damaged; later records were not read.
     case damaged(JournalDamage)
-    /// During writing, the record with this number has disappeared: it has been freed, or is damaged.
+    /// The record with this number disappeared while a writer was active, because it was either freed or damaged.
     ///
-    /// Determine again up to which number records are not needed, and read the journal again. If that number has not
-    /// changed, the record is damaged.
+    /// Read the checkpointed record number again and retry. If that number has not changed, the record is damaged.
     case gone(UInt64)
 }
 
@@ -100,11 +99,11 @@ package struct JournalDamage: Sendable, Hashable {
     package var offset: Int
     /// The next complete record; nil where none exists.
     ///
-    /// To continue reading there, read the records after the number before it.
+    /// To resume reading there, pass this number minus one as `after`.
     package var next: UInt64?
 }
 
-/// What a damaged journal still has: see ``Journal/salvage(in:id:after:isNeeded:)``.
+/// The readable remains of a damaged journal, as returned by ``Journal/salvage(in:id:after:isNeeded:)``.
 package struct JournalSalvage: Sendable {
     /// The undamaged records that are needed, in order.
     package var records: [(number: UInt64, content: [UInt8])] = []

@@ -168,7 +168,7 @@ struct JournalScan {
         return content
     }
 
-    /// Whether a sector of the record still has its old content, from before the record was written.
+    /// Whether a sector of the record still has its previous content, which identifies a torn write.
     func hasOlderSector(_ number: UInt64, _ trace: Trace) -> Bool {
         for index in 0..<trace.sectors {
             switch state(trace.file, trace.start + index * Sector.size) {
@@ -204,7 +204,7 @@ struct JournalScan {
 
     // MARK: Damage
 
-    /// The damage at the record after `number`, of which a sector or a later record was found.
+    /// Locates the damaged record after `number`, whose existence is proved by one of its sectors or by a later record.
     func damage(after number: UInt64) -> JournalDamage {
         let missing = number &+ 1
         let next = records.filter { $0.key > missing && $0.value.isWhole }.min { $0.key < $1.key }
@@ -218,10 +218,10 @@ struct JournalScan {
         return JournalDamage(number: missing, path: path(place.file), offset: place.offset, next: next?.key)
     }
 
-    /// The damage at a place where the record after `last` can have been, if neither that record nor a later one was
-    /// found.
+    /// Checks for damage at every offset where the record after `last` could have started.
     ///
-    /// `number`: The last record that the reader does not need.
+    /// This is for the case that neither that record nor a later one was found. `number` is the last record that the
+    /// reader does not need.
     func damageAtEnd(after last: UInt64, neededAfter number: UInt64) -> JournalDamage? {
         var places: [(file: Int, offset: Int)] = []
         if let newest = records.max(by: { $0.key < $1.key })?.value, newest.end < fileSize {

@@ -107,7 +107,7 @@ struct Place {
     var file: Int
     var offset: Int
 
-    /// Combined with the hash, so that a sector of another journal or from another place is not valid here.
+    /// A value that is XORed into the checksum, so that a misdirected sector or one from another journal is invalid.
     var key: UInt64 { id.high ^ id.low ^ UInt64(file) << 32 ^ UInt64(offset) }
 }
 
