@@ -6,7 +6,7 @@ extension Journal {
     ///
     /// This changes nothing. It works on the files of a journal after a crash or a clean close, and of one that another
     /// process is writing. `body` gets each record exactly as it was written. After a crash, a record may be only in
-    /// the system's cache, so sync everything that is written from it.
+    /// the page cache, so sync everything that is written from it.
     ///
     /// - Parameters:
     ///   - directory: The directory with the files.
@@ -73,10 +73,10 @@ extension Journal {
     /// Reads whatever is still intact in a damaged journal, for recovery.
     ///
     /// - Parameters:
-    /// -_directory: The directory with the files.
-    /// -_id: The journal's identity; if nil, it is taken from the first readable file.
-    /// -_number: The last record that is not needed; nil if it is unknown.
-    /// -_isNeeded: If `number` is nil, decides whether a record with this mark is needed.
+    ///   - directory: The directory with the files.
+    ///   - id: The journal's identity; if nil, it is taken from the first readable file.
+    ///   - number: The last record that is not needed; nil if it is unknown.
+    ///   - isNeeded: If `number` is nil, decides whether a record with this mark is needed.
     /// - Returns: Every undamaged record that is needed, and all damage; nil if no identity is known.
     package static func salvage(
         in directory: String,

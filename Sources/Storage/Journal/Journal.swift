@@ -56,7 +56,7 @@ package struct Journal: ~Copyable, Sendable {
     ///   - directory: Where the files go.
     ///   - first: The number of the first record, above 0.
     ///   - limits: How large the files are, and how many there can be.
-    ///   - prefersDirect: Whether to write past the system's cache (`O_DIRECT | O_DSYNC`) where the file system
+    ///   - prefersDirect: Whether to bypass the page cache (`O_DIRECT | O_DSYNC`) where the file system
     ///     takes that.
     /// - Returns: The journal, without records.
     /// - Throws: ``JournalError/exists(path:)`` where there are files already, and ``JournalError/system(_:)``, also
@@ -138,7 +138,7 @@ package struct Journal: ~Copyable, Sendable {
     /// - Parameters:
     ///   - mark: Passed to the reader with the content.
     ///   - usesReserve: Whether the record may use the last free file, which is reserved for records that only delete.
-    ///   - staysInFile: Whether no other file may be written over, if the present one is full.
+    ///   - staysInFile: Whether no other file may be overwritten if the active one is full.
     /// - Returns: The record's number.
     /// - Throws: ``JournalError/tooLong(contentSize:contentSizeMax:)``, ``JournalError/full`` and
     ///   ``JournalError/failed(_:)``.
