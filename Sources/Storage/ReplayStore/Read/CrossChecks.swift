@@ -1,11 +1,12 @@
 package import RegionFailover
 package import ReplayFormat
 
-// LMDB's own data has no checksum, such as the number of rows in a page and the links between pages. Damage there can
-// hide rows without any sign. But some rows with a checksum say how many other rows there must be.
+// LMDB's own structures, such as the row count of a page and the links between pages, have no checksum, so damage to
+// them can silently hide rows. These checks detect that by comparing tables with the counts and lists that are stored
+// in checksummed rows.
 
 extension StoreView {
-    /// Throws if the store has other regions than the controller's configuration.
+    /// Throws if the store has regions that differ from the controller's configuration.
     ///
     /// Both change in one transaction. If the configuration itself is damaged, another check reports it.
     package func verifyRegions(_ regions: [RegionID]) throws(HoldfastError) {
@@ -24,9 +25,9 @@ extension StoreView {
         if configuredRegions?.contains(region) == true { throw Self.missing(region) }
     }
 
-    /// Throws if the region's row has another number of dead letters than the table.
+    /// Throws if the dead-letter count in the region's row differs from the number of rows in its table.
     ///
-    /// It checks nothing if the view may not know all tables.
+    /// The check is skipped if the view may not know all tables.
     package func verifyDeadLetters(_ region: RegionID, _ row: RegionRow) throws(HoldfastError) {
         guard knowsTables else { return }
         let count = try count(.dead(row.number))

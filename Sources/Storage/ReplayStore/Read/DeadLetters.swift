@@ -1,11 +1,11 @@
 public import RegionFailover
 public import ReplayFormat
 
-/// A write that its region refused, set aside so that the writes after it could be delivered.
+/// A write that its region rejected, and that was set aside so that later writes could be delivered.
 public struct DeadLetter: Sendable, Hashable {
-    /// Why it was set aside.
+    /// The reason why a write became a dead letter.
     public enum Cause: String, Sendable, Hashable {
-        /// It was refused as often as the settings allow.
+        /// The region rejected the write as many times as the replay settings allow.
         case attempts
         /// An earlier write of the same key had become a dead letter.
         case key
@@ -15,9 +15,9 @@ public struct DeadLetter: Sendable, Hashable {
     public var region: RegionID
     /// The position that it had in the queue.
     public var position: UInt64
-    /// Why it was set aside.
+    /// The reason why the write became a dead letter.
     public var cause: Cause
-    /// How often it was sent; 0 if only its key was the reason.
+    /// The number of delivery attempts; 0 if the write was set aside only because of its key.
     public var attempts: UInt32
     /// The receiver's last reason for refusing it.
     public var reason: String
@@ -84,7 +84,7 @@ public enum DeadLetterSelection: Sendable, Hashable {
 }
 
 extension DeadLetterSelection {
-    /// The most positions that one command names, since each step of a call has a command of its own.
+    /// The maximum number of positions in one command; a larger selection is split across several.
     private static let positionsMax = 16_384
 
     /// Selections with few positions each, which together select the same letters, in order.

@@ -8,7 +8,7 @@ public struct DropEstimate: Sendable, Hashable {
     /// The positions of the first and the last of them; nil if none would leave.
     public var positions: ClosedRange<UInt64>?
 
-    /// Nothing leaves.
+    /// The estimate for a queue from which nothing would be dropped.
     public static let nothing = Self(entries: 0, positions: nil)
 
     /// Creates an estimate.
@@ -18,10 +18,10 @@ public struct DropEstimate: Sendable, Hashable {
     }
 }
 
-/// How much of a total limit each region may use.
+/// Divides a total limit among the regions.
 ///
-/// A region has the share that its limits set. The regions without a set share divide half of the rest equally. The other
-/// half belongs to no region, and goes to the first one that needs it.
+/// Each region with an explicit share has that share reserved. Half of the remainder is reserved in equal parts for the
+/// other regions, and the other half is a common pool that is used on a first-come, first-served basis.
 struct TotalShares {
     private let limit: UInt64
     private var shares: [RegionID: UInt64] = [:]

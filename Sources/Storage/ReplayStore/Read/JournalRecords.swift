@@ -1,14 +1,14 @@
 internal import Journal
 package import ReplayFormat
 
-/// Reads the changes in a store's journal that its data file does not have.
+/// Replays the journal records that have not been checkpointed to the data file.
 package enum JournalRecords {
-    /// Reads all changes into a tail, and returns it with the number of the last record.
+    /// Replays the journal into a new memtable, and returns it with the number of the last record.
     ///
-    /// `besideWriter`: Whether a process may be writing the journal.
-    ///
-    /// A large transaction bypasses the journal. If a writer has committed one since `note` was read, the later records
-    /// depend on a commit that the reader does not see, so the tail ends before them.
+    /// `besideWriter` says whether another process may be writing the journal. A large transaction bypasses the
+    /// journal, so if that writer has committed one since `note` was read, the later records depend on a commit that
+    /// this reader does not see. Replay stops at that gap in the transaction numbers, which keeps the snapshot
+    /// consistent.
     ///
     /// - Throws: `damaged` if a record is damaged, a file is missing, or the data file is older than the journal.
     static func memtable(
@@ -59,8 +59,8 @@ package enum JournalRecords {
 
     /// Reads the changes of all undamaged records, for the recovery of a store.
     ///
-    /// `note`: The data file's row about its journal; nil if the row is lost.
-    /// `commit`: The number of the data file's last commit. It tells which records are needed, if the row is lost.
+    /// `note`: The data file's row about its journal; nil if the row is lost. `commit`: The number of the data file's
+    /// last commit. It determines which records are needed, if the row is lost.
     ///
     /// - Returns: The changes, in order, and a description of each part that could not be read.
     package static func salvage(

@@ -1,28 +1,37 @@
 private import Bytes
 internal import ReplayFormat
 
-/// The rows and blocks that have changed since the last checkpoint, which replace those of the data file.
+/// The in-memory table of all changes since the last checkpoint, which overlays the data file.
 ///
-/// A copy shares its memory with the original. A later change copies only a small part of one table.
+/// As in an LSM tree, transactions write to the memtable rather than to the B-tree, and rely on the journal, or on the
+/// replicated log, for durability. A read consults the memtable first, where a value or a tombstone shadows the data
+/// file's row with the same key; ``RowSource`` does the merging. A checkpoint flushes the whole memtable. A block that
+/// is appended and acknowledged between two checkpoints never reaches the data file.
+///
+/// The invariant is that a memtable belongs to one commit of the data file, and that the two together are the state of
+/// the store after one transaction. Combining it with any other commit would give a wrong result.
+///
+/// This is a copy-on-write value, so a reader or a background checkpoint takes an immutable snapshot simply by copying
+/// it. A later change duplicates only a small part of one table.
 struct Memtable: Sendable {
     /// The changes of one table.
     struct Changes: Sendable {
         /// Whether all pairs that the data file has in this table were deleted.
         fileprivate(set) var isCleared = false
-        /// The keys of the first pairs in the data file that were deleted, one after the other.
+        /// The keys that were deleted from the front of the data file's table, in order.
         fileprivate(set) var front: [[UInt8]] = []
-        /// Pairs that were put, and deleted pairs of the data file.
+        /// Inserted and updated pairs, and tombstones for deleted pairs of the data file.
         fileprivate(set) var rows = SortedRows()
         /// Pairs that were appended at the end.
         ///
         /// They stay at the end even if the data file has a damaged key that is greater.
         fileprivate(set) var added = SortedRows()
-        /// Whether `rows` has a pair that the data file has as well.
+        /// Whether `rows` shadows a pair of the data file.
         fileprivate var hasReplaced = false
 
         fileprivate var size: Int { rows.size + added.size + 64 * front.count }
 
-        /// The current pair of a key; nil if the pair in the data file, if any, is the current one.
+        /// Returns the value or tombstone for `key`; nil if the memtable has neither and the data file decides.
         func pair(_ key: [UInt8]) -> SortedRows.Pair? {
             if let pair = rows[key] ?? added[key] { return pair }
             return isCleared || isAtFront(key) ? SortedRows.Pair(key: key, value: nil) : nil
@@ -53,11 +62,11 @@ struct Memtable: Sendable {
         }
     }
 
-    /// The changed tables; a search among so few takes less time than a dictionary's hash.
+    /// The changed tables, which are so few that a linear search is faster than hashing.
     private(set) var tables: [(table: Table, changes: Changes)] = []
     /// The number of the last transaction in these changes; nil if there is none.
     var transaction: UInt64?
-    /// Whether the journal had an unfinished record after these changes, when they were read from it.
+    /// Whether journal replay found a torn record after these changes.
     var isUnfinished = false
 
     init() {}
@@ -112,7 +121,7 @@ struct Memtable: Sendable {
         tables[add(table)].changes.added.set(SortedRows.Pair(key: key, value: value, isNew: true))
     }
 
-    /// Deletes neighbouring pairs that were appended; a change for each of them has the same effect.
+    /// Deletes a run of adjacent appended pairs, which is equivalent to deleting them one by one.
     mutating func deleteAppended(_ keys: [[UInt8]], in table: Table) {
         tables[add(table)].changes.added.remove(keys)
     }
@@ -122,7 +131,7 @@ struct Memtable: Sendable {
 
     /// Deletes the first pair of a table.
     ///
-    /// A later scan from the beginning skips all pairs that were deleted in this way at once.
+    /// Such deletions are recorded as a prefix instead of as tombstones, so that a scan can skip all of them at once.
     mutating func deleteFirst(_ key: [UInt8], in table: Table) {
         guard deletesByPlace(key, in: table) else { return delete(key, in: table) }
         tables[add(table)].changes.front.append(key)
@@ -141,22 +150,23 @@ struct Memtable: Sendable {
     mutating func clear(_ table: Table) { tables[add(table)].changes = Changes(isCleared: true) }
 }
 
-/// Pairs in the order of their keys, each with a value or marked as deleted.
+/// A sorted map from keys to values or tombstones.
 ///
-/// They are stored in small pieces, so that the cost of a change does not grow with their number.
+/// The pairs are stored in chunks of at most 32, so that an insertion, or a copy-on-write after a snapshot, moves or
+/// copies the pairs of only one chunk.
 struct SortedRows: Sendable {
     struct Pair: Sendable {
         let key: [UInt8]
-        /// The value; nil if the pair was deleted.
+        /// The value; nil for a tombstone.
         var value: [UInt8]?
-        /// Whether the data file has no pair with this key; then a deleted pair need not be remembered.
+        /// Whether the data file has no pair with this key, in which case deleting the pair needs no tombstone.
         var isNew = false
 
         /// The approximate size of the pair in memory, in bytes.
         fileprivate var size: Int { 96 + key.count + (value?.count ?? 0) }
     }
 
-    /// The place of a pair, or the end after the last one.
+    /// The index of a pair, or the end index.
     struct Place: Sendable {
         fileprivate var piece: Int
         fileprivate var index: Int
@@ -291,7 +301,8 @@ extension SortedRows: Sequence {
 }
 
 extension RandomAccessCollection where Index == Int {
-    /// The index of the first element for which `isBehind` is true; it must be true for all later elements too.
+    /// Returns the first index at which `isBehind` is true, by binary search; it must also be true for all later
+    /// elements.
     package func partitionPoint(_ isBehind: (Element) -> Bool) -> Int {
         var (low, high) = (startIndex, endIndex)
         while low < high {

@@ -2,7 +2,7 @@ internal import Bytes
 package import ReplayFormat
 package import Zstd
 
-/// Reads rows and blocks of a store as of one moment: a view or a transaction.
+/// A source of rows and blocks from one consistent state of a store: a read snapshot or a write transaction.
 package protocol RowReader: ~Copyable {
     /// The identity of the store, which its blocks carry.
     var storeID: StoreID { get }

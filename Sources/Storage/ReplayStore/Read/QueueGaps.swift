@@ -50,7 +50,7 @@ package struct QueueGaps: Sendable {
 }
 
 extension StoreView {
-    /// The data that shows which missing positions in the queue `number` of a region are damage.
+    /// Returns the information needed to decide which missing positions in a region's queue `number` are damage.
     package func gaps(of region: RegionID, queue number: UInt32) throws(HoldfastError) -> QueueGaps {
         guard let row = try regionRow(region), row.number == number else { return QueueGaps(row: nil, noted: []) }
         return QueueGaps(row: row, noted: try notedGaps(of: region, queue: number).map(\.range))

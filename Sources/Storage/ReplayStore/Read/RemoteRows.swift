@@ -3,8 +3,9 @@ internal import ReplayFormat
 
 /// Reads a store on another machine.
 ///
-/// A read runs on an excerpt. If it needs rows that the excerpt lacks, it runs again on a new excerpt that has those
-/// too. Each excerpt is from one commit, so the read is consistent although the server keeps no state.
+/// A read runs against an excerpt of the store. If it needs rows that the excerpt lacks, it is rerun against a new
+/// excerpt that also includes them. Each excerpt comes from a single commit, so the result is consistent even though
+/// the server keeps no state between requests.
 final class RemoteStore {
     typealias Fetch = (RowExcerpt.Request) throws(HoldfastError) -> RowExcerpt
 
@@ -57,7 +58,9 @@ final class ExcerptRows {
     private(set) var sizes: [Table: Int]
     private(set) var needed: Set<RowExcerpt.Range> = []
     private(set) var needsSpace = false
-    /// Whether the excerpt had everything so far; some reads ignore errors, so these do not show it.
+    /// Whether every row that was requested so far was in the excerpt.
+    ///
+    /// This is tracked separately because some reads ignore errors.
     private(set) var isComplete = true
 
     init(_ excerpt: RowExcerpt, _ sizes: [Table: Int]) { (self.excerpt, self.sizes) = (excerpt, sizes) }

@@ -9,11 +9,11 @@ public struct ReplayBatch: Sendable {
     public var region: RegionID
     /// The entries: at least one.
     public var entries: QueueEntries
-    /// How often this iterator has returned these entries, from 1.
+    /// The delivery attempt: 1 the first time that the iterator returns this position, and one more for each repeat.
     public var attempt: Int
     /// The sender's fencing epoch when the entries were read.
     ///
-    /// Send it along, so that the receiver can refuse a demoted primary.
+    /// Send it with the batch as a fencing token, so that the receiver can reject a demoted primary.
     public let epoch: UInt64
     /// The first entry's position.
     public var first: UInt64 { entries.firstPosition }
@@ -23,7 +23,7 @@ public struct ReplayBatch: Sendable {
     package let queue: UInt32
     /// Entries that had been dropped or lost before the batch was read.
     package let gone: UInt64
-    /// Nil for a batch that the tool has got from a service.
+    /// The store that the batch came from; nil if the command-line tool received it from a running service.
     let store: ReplayStore?
     let claim: UInt64
     package let now: @Sendable () -> Timestamp
@@ -49,13 +49,13 @@ public struct ReplayBatch: Sendable {
 
     /// Confirms that the region has received every entry of the batch, and removes them from the queue.
     ///
-    /// On return this is durable: even after a crash the next batch begins after this one. If it throws, all entries
-    /// are still queued, and the next batch has them again. So delivery is at least once. A receiver that must not
-    /// apply a write twice compares its identity with those already applied.
+    /// On return the acknowledgement is durable: even after a crash, the next batch begins after this one. If the call
+    /// throws, assume that the entries are still queued and will be delivered again. Delivery is therefore at least
+    /// once, and a receiver that must not apply a write twice has to deduplicate by its identity.
     ///
-    /// - Throws: ``HoldfastError``, with `closed` or `poisoned`, or with
-    ///   ``HoldfastError/Code-swift.struct/staleToken`` if the region was removed after the batch had been read.
-    /// - Complexity: One transaction with one sync, shared with all calls of the same time.
+    /// - Throws: ``HoldfastError``, with `closed` or `poisoned`, or with ``HoldfastError/Code-swift.struct/staleToken``
+    ///   if the region was removed after the batch had been read.
+    /// - Complexity: One transaction and one sync, which concurrent calls share through group commit.
     @discardableResult
     public func acknowledge() async throws(HoldfastError) -> AcknowledgeReceipt {
         guard let store else { throw GroupCommit.closed }
@@ -72,8 +72,8 @@ public struct ReplayBatch: Sendable {
 
 /// The batches of one region's queue, from the first entry that is not acknowledged.
 ///
-/// Only one batch is in flight. Until it is acknowledged, the next one has the same entries again, with a higher
-/// ``ReplayBatch/attempt``. The sequence ends when the queue is empty.
+/// Only one batch is in flight. If it is not acknowledged, the next batch starts with the same entries again, with a
+/// higher ``ReplayBatch/attempt``. The sequence ends when the queue is empty.
 ///
 /// A region can have only one iterator at a time. As long as it exists, a second iterator, a drain or a direct
 /// acknowledgement throws ``HoldfastError/Code-swift.struct/replayerActive``.
@@ -130,7 +130,7 @@ public struct ReplayBatches: AsyncSequence, Sendable {
     }
 }
 
-/// The right to read and acknowledge a region's queue, until this object is released; only one exists at a time.
+/// An exclusive claim to read and acknowledge a region's queue, which lasts until this object is released.
 package final class QueueClaim: Sendable {
     package let number: UInt64
     private let store: ReplayStore
@@ -231,8 +231,8 @@ extension ReplayStore {
         while true {
             let head = try await readOnce(region, entriesMax: entriesMax, bytesMax: bytesMax)
             guard head.entries.isEmpty, head.isDamaged else { return head }
-            // A replica does not skip damaged blocks: this transaction throws, and so does the next command that needs
-            // the block.
+            // Have the writer quarantine the damaged block. A replica never does that: this transaction throws instead,
+            // as does the next command that needs the block.
             let time = now()
             let isRepaired = try await transact { (transaction) throws(HoldfastError) in
                 let before = transaction.core.changes

@@ -2,9 +2,9 @@ private import Bytes
 internal import Pages
 internal import ReplayFormat
 
-/// The rows of a store: those of the data file, with all changes since the last checkpoint.
+/// A merged view of the data file and the memtable that overlays it.
 ///
-/// Only this type combines the two.
+/// All reads that combine the two go through this type.
 struct RowSource {
     let stored: StoredRows
     let memtable: Memtable
@@ -27,11 +27,11 @@ struct RowSource {
         return try stored.value(of: key, in: table)
     }
 
-    /// Throws if `key` seems to be missing, but a row next to its place may belong to it, with a damaged key.
+    /// Throws if `key` appears to be missing only because the key of its row was corrupted.
     ///
-    /// The checksum of a row covers its key. So a row next to the place belongs to `key` if its checksum is right with
-    /// `key`, but not with its own key. It may also belong to `key` if its checksum is wrong and the two keys differ
-    /// only by one byte at the end, since a flipped bit can change the length of a key.
+    /// A row's checksum covers its key. A neighbouring row is therefore the wanted one if its checksum fails with its
+    /// stored key but matches with `key`. A neighbour with a wrong checksum is also suspect if the two keys differ only
+    /// by one trailing byte, because a flipped bit can change the length of a key.
     ///
     /// - Throws: `damaged`.
     func verifyAbsence(of key: [UInt8], in table: Table) throws(HoldfastError) {

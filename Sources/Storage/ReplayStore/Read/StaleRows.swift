@@ -1,9 +1,8 @@
 internal import RegionFailover
 internal import ReplayFormat
 
-// If the last write of a page never reached the disk, the page has the state of an earlier commit, and its checksums
-// are right. Only a comparison with other tables shows this: rows, queues and events are written in the same
-// transaction.
+// After a lost write, a page still has the content of an earlier commit, and all of its checksums are valid. Only a
+// comparison with other tables reveals this, because rows, queues and events are written in the same transaction.
 
 extension StoreView {
     /// Throws if rows are older than the store's queues or its history, or if they count other rows that are missing.

@@ -8,23 +8,22 @@ package import Zstd
 package final class StoreReader {
     /// How a reader gets its data.
     package enum Access: Sendable {
-        /// Reads the pages of the file without LMDB.
+        /// Reads the file's pages directly, without LMDB.
         ///
-        /// This needs no permission to write, has no effect on a writer, and does not keep the writer from reusing
-        /// pages. Damage can only make a read throw. Reads must be short, and are repeated if too many commits happen
-        /// in the meantime.
+        /// This needs no write permission, does not affect a writer, and cannot crash on a damaged file. Reads are
+        /// optimistic: nothing keeps the writer from reusing pages, so a read must be short and is retried if too many
+        /// commits happen in the meantime.
         case pages
-        /// Reads the pages of one commit, for as long as needed.
+        /// Pins one commit and reads its pages for as long as necessary.
         ///
-        /// The reader is entered in LMDB's reader table, so that a writer does not reuse these pages. The file can grow
-        /// in the meantime.
+        /// The reader registers in LMDB's reader table, so a writer does not reuse those pages and the file may grow in
+        /// the meantime.
         case transaction
     }
 
     private enum Source {
         case pages(PageFile)
-        /// One commit, the later changes from the journal, and the place in the reader table that keeps the commit's
-        /// pages.
+        /// One commit, the memtable replayed from the journal, and the reader slot that pins the commit's pages.
         case commit(PageFile, Meta, Memtable, ReaderPlace)
         case remote(RemoteStore)
     }
@@ -134,10 +133,10 @@ package final class StoreReader {
         return try StoreReader(path, .commit(data, meta, memtable, place), nil, isComplete: isComplete)
     }
 
-    /// The newest commit, and the later changes from the journal.
+    /// Returns the newest commit, and the memtable that results from replaying the journal on top of it.
     ///
-    /// `isLate`: Whether to give up beside a writer that commits too fast.
-    /// `hold`: Called with each commit before any of it is read.
+    /// `isLate` says whether to stop retrying against a writer that commits too fast. `hold` is called with each commit
+    /// before any of it is read, so that the caller can pin it.
     private static func newest(
         _ data: PageFile,
         isComplete: Bool,
@@ -165,7 +164,7 @@ package final class StoreReader {
         }
     }
 
-    /// The error for a read that could not finish beside a writer.
+    /// The error for a read that concurrent commits kept invalidating until its time limit.
     private static var tooFast: HoldfastError {
         HoldfastError(
             code: .inUse,
@@ -225,10 +224,10 @@ package final class StoreReader {
         }
     }
 
-    /// Reads the store as of the last commit.
+    /// Runs `body` on a snapshot of the last commit.
     ///
-    /// Beside a writer `body` can run several times, with a lower ``StoreView/readBytes`` each time. Only its last
-    /// result counts, so it must have no other effect.
+    /// If a concurrent writer invalidates the snapshot, `body` runs again with a lower ``StoreView/readBytes``. Only
+    /// its last result is used, so it must have no side effects.
     package func withSnapshot<Value>(
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
@@ -267,7 +266,7 @@ package final class StoreReader {
         }
     }
 
-    /// How long a read is repeated, in milliseconds.
+    /// How long a read is retried, in milliseconds.
     private static let readMilliseconds: Int64 = 10_000
 
     /// The size of the data file in bytes.
