@@ -8,12 +8,12 @@ public import ReplayStore
 /// A replay delivers writes at least once, so a write can arrive again. The ledger has its own directory, which only
 /// one process can open at a time. Use it in one of two ways:
 ///
-/// - **Exactly once**: ``apply(_:epoch:_:)`` passes the new writes to the receiver, with a place for the receiver's
-///   state. The state and the marks of the writes are stored in one transaction: after a crash, both are there or
-///   neither.
-/// - **At least once, seldom twice**: ``filter(_:)`` returns the new writes, the receiver applies them to any other
-///   system, and ``record(_:epoch:)`` marks them. After a crash between these steps, the writes are new again, so their
-///   effect must be safe to repeat.
+/// - **Exactly once**: ``apply(_:epoch:_:)`` passes the new writes to your closure, together with a key-value store for
+///   the receiver's state. The state and the identities of the writes are committed in one transaction, so after a
+///   crash either both are stored or neither is.
+/// - **At least once, with rare duplicates**: ``filter(_:)`` returns the new writes, the receiver applies them to any
+///   other system, and ``record(_:epoch:)`` marks them as applied. After a crash between these steps, the writes count
+///   as new again, so their effect must be idempotent.
 ///
 /// A receiver with its own database stores an ``AppliedSet`` there instead, in the transaction of the effect.
 ///
@@ -104,7 +104,7 @@ public final class AppliedLedger: Sendable {
         return try result.get()
     }
 
-    /// Closes the ledger after the calls that are under way, and releases the directory.
+    /// Waits for the calls in progress, closes the ledger and releases the directory.
     ///
     /// Later calls throw `closed`. Closing a closed ledger does nothing. Without this call, the directory is released
     /// soon after the last reference to the ledger is gone.
@@ -127,7 +127,7 @@ public final class AppliedLedger: Sendable {
 
     // MARK: Applying
 
-    /// Applies the new writes, and stores the receiver's state and the marks in one transaction.
+    /// Applies the new writes, and commits the receiver's state and the writes' identities in one transaction.
     ///
     /// Both are durable on return. When this throws, nothing of the call was stored: apply the same writes again. Pass
     /// the writes in the order in which they arrived, for example those of one batch. Acknowledge the batch only after
@@ -143,8 +143,8 @@ public final class AppliedLedger: Sendable {
     ///   - writes: At most ``StoreLimits/callEntriesMax`` writes; of repeated ones, only the first counts.
     ///   - epoch: The sender's epoch. If it is below the highest one that the ledger has seen, the call fails. A higher
     ///     one is stored in the same transaction.
-    ///   - body: Gets the new writes in their order, possibly none, and the state. The ledger does nothing else
-    ///     meanwhile, so `body` must not wait. If it throws, nothing is applied.
+    ///   - body: Receives the new writes in order, possibly none, and the state. It blocks all other calls of the
+    ///     ledger, so it must not wait. If it throws, nothing is applied.
     /// - Returns: What `body` returns.
     /// - Throws: ``HoldfastError``, with `identityBelowFloor` when it is unknown whether the write at `index` was
     ///   applied; `identityConflict`, `staleEpoch`, `tooLarge`, `damaged`, `full`, `closed`, `poisoned`, `forkedChild`
@@ -163,8 +163,8 @@ public final class AppliedLedger: Sendable {
     /// Returns the writes that are new; changes nothing.
     ///
     /// Use this for an effect outside the ledger, and mark the writes with ``record(_:epoch:)`` afterwards. After a
-    /// crash in between, the writes are new again. So the effect must be safe to repeat, for example writing a file
-    /// with a fixed name.
+    /// crash in between, the writes count as new again, so the effect must be idempotent, like writing a file with a
+    /// fixed name.
     ///
     /// - Parameter writes: At most ``StoreLimits/callEntriesMax`` writes.
     /// - Returns: The new writes in their order; of repeated ones, only the first.
@@ -176,7 +176,7 @@ public final class AppliedLedger: Sendable {
 
     /// Marks writes as applied.
     ///
-    /// The marks are durable on return. Marking a write again changes nothing.
+    /// The change is durable on return. Marking a write again changes nothing.
     ///
     /// - Parameters:
     ///   - writes: At most ``StoreLimits/callEntriesMax`` writes that were applied.
@@ -214,7 +214,7 @@ public final class AppliedLedger: Sendable {
     /// - Returns: Whether it is higher than all earlier ones.
     /// - Throws: ``HoldfastError``, with `staleEpoch`, whose `count` is the highest; `invalidConfiguration` for 0;
     ///   `full`, `closed`, `poisoned`, `forkedChild`, `ioFailed`, `inUse` or `notFound`.
-    /// - Complexity: Two syncs for a higher epoch, none for the highest.
+    /// - Complexity: Two syncs if the epoch is higher than the stored one, and none otherwise.
     @discardableResult
     public func admit(_ epoch: UInt64) async throws(HoldfastError) -> Bool {
         try await perform { (core) throws(HoldfastError) in

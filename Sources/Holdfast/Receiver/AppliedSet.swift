@@ -4,9 +4,9 @@ public import ReplayStore
 
 /// The identities of the applied writes, for a receiver that stores them in its own database.
 ///
-/// This is a value, and you store its changes yourself. Write ``takeChanges()`` in the same database transaction as the
-/// effect of the writes. After a crash, both are there or neither, so each write is applied exactly once. Change a
-/// copy, and keep the copy only after the transaction has committed:
+/// This is a value type, and you persist its changes yourself. Write ``takeChanges()`` in the same database transaction
+/// as the effect of the writes. After a crash, either both are stored or neither is, so each write is applied exactly
+/// once. Change a copy, and keep the copy only after the transaction has committed:
 ///
 /// ```
 /// var next = applied
@@ -28,7 +28,7 @@ public struct AppliedSet: Sendable {
         case new
         /// It was applied.
         case applied
-        /// It is too old, so it is unknown whether it was applied.
+        /// Its identity is too old to be remembered, so it is unknown whether it was applied.
         case forgotten
     }
 
@@ -79,11 +79,11 @@ public struct AppliedSet: Sendable {
     ///
     /// - Parameters:
     ///   - rows: All rows, or all rows of `origins`, in any order.
-    ///   - origins: The origins of the rows, so that you need not read the others; nil for all. The set refuses
-    ///     identities of other origins, because it does not know what was applied of them.
-    /// - Throws: ``HoldfastError`` with `damaged` when a set cannot have written these rows: ranges that overlap, end
-    ///   before they begin, or begin at or below the floor; two floors; a row of another origin. With `full` when they
-    ///   have more than ``originsMax`` origins.
+    ///   - origins: The origins whose rows you have loaded; nil for all. The set refuses identities of other origins,
+    ///     because it does not know which of their writes were applied.
+    /// - Throws: ``HoldfastError`` with `damaged` if the rows are inconsistent: ranges overlap, end before they begin,
+    ///   or begin at or below the floor; an origin has two floors; or a row belongs to another origin. It throws `full`
+    ///   if the rows have more than ``originsMax`` origins.
     public init(_ rows: some Sequence<AppliedRow>, of origins: [RegionID]? = nil) throws(HoldfastError) {
         try self.init(rows, of: origins, limits: Limits())
     }
@@ -173,7 +173,7 @@ public struct AppliedSet: Sendable {
         try insert([identity]) == [0]
     }
 
-    /// Marks writes as applied, all of them or none.
+    /// Marks writes as applied, atomically.
     ///
     /// Pass all writes of a transaction in one call. The set forgets old identities only after the last write of the
     /// call, so that no write is refused because of another one in the same call.

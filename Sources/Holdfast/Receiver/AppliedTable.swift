@@ -4,8 +4,8 @@ internal import ReplayStore
 
 /// Applies writes to a SQLite or PostgreSQL database, each exactly once.
 ///
-/// The identities of the applied writes are in a table of that database. Call `apply` in a transaction: after a crash
-/// the effect of the writes and their identities are both there, or neither. It works with any driver: you pass a
+/// The identities of the applied writes are kept in a table of that database. Call `apply` inside a transaction, so
+/// that the effect of the writes and their identities commit atomically. It works with any driver, because you pass a
 /// closure that runs a statement. With GRDB:
 ///
 /// ```
@@ -16,10 +16,10 @@ internal import ReplayStore
 /// }
 /// ```
 ///
-/// The statements are complete: they have no parameters, and contain only numbers, names of regions and base64. Calls for
-/// the same database wait for each other from their first statement on.
+/// The statements have no bind parameters; the only values in them are numbers, region names and base64. The first
+/// statement takes a lock, which serialises concurrent calls on the same database.
 public enum AppliedTable {
-    /// The statements that create the tables if they do not exist; SQLite from 3.24 on and PostgreSQL take them.
+    /// The statements that create the tables if they do not exist, for SQLite 3.24 or later and for PostgreSQL.
     public static let schema = [
         """
         CREATE TABLE IF NOT EXISTS holdfast_applied (
@@ -32,16 +32,16 @@ public enum AppliedTable {
 
     /// Passes the new writes to `effect`, and marks them as applied.
     ///
-    /// Call it in a transaction of your own, and answer the sender after a successful COMMIT. If this throws, roll back,
-    /// and let the sender repeat the batch.
+    /// Call it inside your own transaction, and respond to the sender only after a successful COMMIT. If this throws,
+    /// roll back, and let the sender retry the batch.
     ///
     /// - Parameters:
     ///   - writes: The writes of a batch, in order.
     ///   - epoch: The sender's epoch, such as ``ReplayBatch/epoch``, if only the acting primary may send; nil skips the
     ///     check.
     ///   - query: Runs a statement in the transaction, and returns the first column of its rows, which is text.
-    ///   - effect: Changes your data in the same transaction. It gets the writes that were not applied before, in order;
-    ///     none if all were. It does not get a write whose `request` has had its effect here.
+    ///   - effect: Changes your data in the same transaction. It receives the writes that were not applied before, in
+    ///     order, which may be none. A write whose `request` ID was already applied in this database is left out.
     /// - Returns: The result of `effect`.
     /// - Throws: The errors of the closures. ``HoldfastError`` with `staleEpoch` if a sender with a higher epoch has
     ///   written, and as ``AppliedSet/insert(_:)-([WriteIdentity])`` does.
@@ -60,7 +60,7 @@ public enum AppliedTable {
         return value
     }
 
-    /// Does the same with a driver whose calls are asynchronous.
+    /// Passes the new writes to `effect` and marks them, like the synchronous `apply`, with an asynchronous driver.
     @discardableResult
     public static func apply<Value>(
         _ writes: [OutstandingWrite],
@@ -79,9 +79,9 @@ public enum AppliedTable {
 
     // MARK: Statements
 
-    /// The row without an origin holds the highest epoch.
+    /// Locks the row without an origin, which holds the highest epoch.
     ///
-    /// Each call changes it first. So the database lets one transaction at a time read and change the other rows.
+    /// Each call updates that row first, so only one transaction at a time reads and changes the other rows.
     private static let lock = upsert(epochRow(0), last: "holdfast_applied.last")
 
     private static func epochRow(_ epoch: UInt64) -> String { "('', 2, 0, 0, \(Int64(bitPattern: epoch)))" }

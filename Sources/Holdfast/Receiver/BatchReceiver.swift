@@ -5,8 +5,8 @@ private import Zstd
 
 /// Receives the requests of `HTTPSink`: it decompresses and decodes each batch, and keeps the batches in order.
 ///
-/// With it, the sender compresses its batches and keeps several in flight, which fills a long link. Create one for the
-/// process, and call it from your route, with any HTTP server:
+/// It announces support for compression and pipelining, so that the sender can use the full bandwidth of a high-latency
+/// link. Create one per process, and call it from your route, with any HTTP server:
 ///
 /// ```
 /// let response = try await receiver.receive(headers: headers, body: body) { entries in
@@ -15,8 +15,9 @@ private import Zstd
 /// // Respond with response.status, response.headers and response.body.
 /// ```
 ///
-/// The order also holds across restarts, and with several processes behind a load balancer: a process refuses a batch whose
-/// predecessor it has not applied itself, and the sender then sends one batch at a time. See `Documentation/DeliveryProtocol.md`.
+/// The order also holds across restarts, and with several processes behind a load balancer: a process refuses a batch
+/// whose predecessor it has not applied itself, and the sender then sends one batch at a time. See
+/// `Documentation/DeliveryProtocol.md`.
 public final class BatchReceiver: Sendable {
     /// The HTTP response to a batch.
     public struct Response: Sendable, Hashable {
@@ -45,9 +46,9 @@ public final class BatchReceiver: Sendable {
     /// Creates a receiver.
     ///
     /// - Parameters:
-    ///   - window: The most batches that a sender may have in flight; with 1, it sends one at a time.
-    ///   - bodyBytesMax: The largest body after decompression. Let your server read no more than that either.
-    ///   - heldBytesMax: The most bytes of all bodies that wait for their predecessors.
+    ///   - window: The maximum number of batches that a sender may have in flight; 1 turns pipelining off.
+    ///   - bodyBytesMax: The maximum size of a body after decompression. Apply the same limit in your HTTP server.
+    ///   - heldBytesMax: The maximum total size of the bodies that are waiting for their predecessors.
     public convenience init(window: Int = 16, bodyBytesMax: Int = 32 << 20, heldBytesMax: Int = 64 << 20) {
         self.init(
             window: window,
@@ -66,10 +67,12 @@ public final class BatchReceiver: Sendable {
     /// - Parameters:
     ///   - headers: The names and values of the request's headers; the case of the names does not matter.
     ///   - body: The body as it has arrived.
-    ///   - apply: Stores the entries durably. A batch can come again, also while its first copy is being applied, so
-    ///     recognize repeated writes as ``AppliedTable`` does. It is not called for a probe, which has no entries.
+    ///   - apply: Stores the entries durably. A batch can be redelivered, even while its first copy is being applied,
+    ///     so deduplicate the writes, for example with ``AppliedTable``. It is not called for a probe, which has no
+    ///     entries.
     /// - Returns: The response to send.
-    /// - Throws: The error of `apply`. Respond with 503 if the batch is not at fault, and otherwise with 400, 409 or 422.
+    /// - Throws: The error of `apply`. Respond with 503 if the batch is not at fault, and otherwise with 400, 409 or
+    ///   422.
     public func receive(
         headers: some Sequence<(String, String)>,
         body: some Sequence<UInt8>,

@@ -1,9 +1,9 @@
 public import ReplayStore
 
-/// Refuses senders with an outdated epoch; stores the highest epoch durably.
+/// Enforces fencing tokens: stores the highest epoch durably, and refuses senders with an older one.
 ///
-/// Each promotion of a deployment has a new, higher epoch. Check every call with the same guard. From the first call of
-/// the new primary on, the guard then refuses the calls of the old one.
+/// Each promotion in a deployment increments the epoch. Check every call with the same guard: once it has admitted a
+/// call of the new primary, it refuses the calls of the old one.
 ///
 /// The guard stores only the epoch, not the effect of a call. An admitted call can still take effect after another task
 /// has admitted a higher epoch. To prevent that, let only one task at a time check and apply calls. Or do both in one
@@ -51,11 +51,11 @@ public final class FencingGuard: Sendable {
     /// - Returns: Whether it is higher than all earlier ones.
     /// - Throws: ``HoldfastError``, as ``AppliedLedger/admit(_:)`` does: `staleEpoch` for an epoch below the highest
     ///   one, which is in `count`.
-    /// - Complexity: Two syncs for a higher epoch, none for the highest.
+    /// - Complexity: Two syncs if the epoch is higher than the stored one, and none otherwise.
     @discardableResult
     public func admit(_ epoch: UInt64) async throws(HoldfastError) -> Bool { try await ledger.admit(epoch) }
 
-    /// Closes the guard after the calls that are under way, and releases the directory.
+    /// Waits for the calls in progress, closes the guard and releases the directory.
     ///
     /// Closing a closed guard does nothing.
     public func close() async { await ledger.close() }

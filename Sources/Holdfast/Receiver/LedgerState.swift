@@ -2,10 +2,10 @@ internal import LMDB
 internal import ReplayFormat
 public import ReplayStore
 
-/// The receiver's state in an ``AppliedLedger``: pairs of a key and a value.
+/// The receiver's key-value state in an ``AppliedLedger``.
 ///
-/// Its changes and the marks of the applied writes become durable together, or not at all. It is valid only inside the
-/// closure that gets it. Every value has a checksum, which each read verifies.
+/// Its changes commit atomically with the identities of the applied writes. It is valid only inside the closure that
+/// receives it. Every value has a checksum, which each read verifies.
 public struct LedgerState: ~Copyable {
     /// The maximum size of a key, in bytes: 511; the minimum is 1.
     public static let keySizeMax = Environment.keySizeMax
@@ -81,8 +81,8 @@ public struct LedgerState: ~Copyable {
     /// - Parameters:
     ///   - value: At most ``valueSizeMax`` bytes.
     ///   - key: 1 to ``keySizeMax`` bytes.
-    /// - Throws: ``HoldfastError`` with `tooLarge`, when nothing is set and `field` names the limit; with `full` or
-    ///   `ioFailed`, when the complete transaction is aborted.
+    /// - Throws: ``HoldfastError`` with `tooLarge`, in which case nothing is set and `field` names the limit; or with
+    ///   `full` or `ioFailed`, which abort the whole transaction.
     public mutating func set(_ value: [UInt8], for key: [UInt8]) throws(HoldfastError) {
         guard !key.isEmpty, key.count <= Self.keySizeMax else {
             throw .tooLarge(
@@ -118,7 +118,7 @@ public struct LedgerState: ~Copyable {
     ///
     /// - Parameter key: The key.
     /// - Returns: Whether it had a value.
-    /// - Throws: ``HoldfastError`` with `full` or `ioFailed`, when the complete transaction is aborted.
+    /// - Throws: ``HoldfastError`` with `full` or `ioFailed`, which abort the whole transaction.
     @discardableResult
     public mutating func remove(_ key: [UInt8]) throws(HoldfastError) -> Bool {
         guard !key.isEmpty, key.count <= Self.keySizeMax else { return false }

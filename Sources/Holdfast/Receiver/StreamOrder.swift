@@ -1,10 +1,12 @@
 internal import Platform
 internal import ReplayStore
 
-/// Remembers how far this process has applied each stream of batches, and holds a batch until its predecessor is applied.
+/// Remembers how far this process has applied each stream of batches, and holds a batch until its predecessor is
+/// applied.
 ///
-/// A position is recorded only after its batch has been committed, so this memory can lag behind the database, but never
-/// run ahead of it. After a restart, or in another process behind a load balancer, a batch is therefore at worst refused.
+/// A position is recorded only after its batch has been committed, so this memory can lag behind the database, but
+/// never run ahead of it. After a restart, or in another process behind a load balancer, a batch is therefore at worst
+/// refused.
 final class StreamOrder: Sendable {
     private struct Stream: Sendable {
         var through: UInt64 = 0
@@ -27,7 +29,7 @@ final class StreamOrder: Sendable {
     /// A sender begins a new stream after each failure, so the oldest ones are forgotten.
     private static let streamsMax = 1024
     private static let heldBatchesMax = 1024
-    /// How long a batch is held while its stream makes no progress, and how long at all.
+    /// How long a batch is held while its stream makes no progress, and how long it is held in total.
     static let (idleMilliseconds, heldMilliseconds): (Int64, Int64) = (2000, 20_000)
 
     init(heldBytesMax: Int, time: any TimeSource) { (self.heldBytesMax, self.time) = (heldBytesMax, time) }
@@ -38,7 +40,8 @@ final class StreamOrder: Sendable {
     /// Waits until the stream has been applied through `position`; false if the batch of `bytes` must be refused.
     func wait(for position: UInt64, of name: String, bytes: Int) async -> Bool {
         let (isDue, isHeld) = state.withLock { state in
-            // A sender pipelines only after a response in the same stream, so another process has an unknown stream.
+            // A sender pipelines only after a response in the same stream. So if the stream is unknown here, its
+            // earlier batches went to another process.
             guard let stream = state.streams[name] else { return (false, false) }
             guard stream.through < position else { return (true, false) }
             guard state.held.batches < Self.heldBatchesMax, bytes <= heldBytesMax - state.held.bytes else {

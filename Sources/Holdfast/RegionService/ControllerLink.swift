@@ -3,18 +3,18 @@ internal import ReplayFormat
 internal import ReplayStore
 internal import TextFormats
 
-/// The way from a region to a controller in another process.
+/// A transport from a region to a controller in another process.
 ///
-/// `HTTPLink` of the product `HoldfastHTTP` is one.
+/// `HTTPLink`, in the product `HoldfastHTTP`, implements it over HTTP.
 public protocol ControllerLink: Sendable {
-    /// Brings a message to ``RegionService/answer(_:)`` in the region with the store, and returns that very answer.
+    /// Delivers a message to ``RegionService/answer(_:)`` in the region that hosts the store, and returns the response.
     ///
-    /// It must throw if no answer comes in some seconds, and soon after its task is cancelled. The caller repeats the
-    /// message, which does no harm.
+    /// The response must be the one to this same message. The call must throw if no response arrives within a few
+    /// seconds, and promptly when its task is cancelled. The caller then retries, which is safe.
     func send(_ message: [UInt8]) async throws -> [UInt8]
 }
 
-// The messages are those of the control socket, without the length in front.
+// The messages are those of the control socket, without the length prefix.
 
 extension ControllerLink {
     func lease(_ request: LeaseRequest) async throws -> Lease {
@@ -26,9 +26,9 @@ extension ControllerLink {
         guard try await ask(request, expecting: "queued", Bool.self) else { throw RegionUnavailable.notAController }
     }
 
-    /// Sends a request, and returns a member of the response.
+    /// Sends a request, and returns a required field of the response.
     ///
-    /// Writes are deleted or committed after this, so the "ok" of some other server must not count.
+    /// The caller deletes or commits writes on success, so a bare "ok" from some other server must not count as one.
     func ask<Value: JSONReadable>(_ request: ControlMessage, expecting name: String, _ type: Value.Type) async throws
         -> Value
     {
@@ -45,7 +45,7 @@ extension ControllerLink {
 }
 
 extension ControlTarget {
-    /// Answers the message of a ``ControllerLink``, which cannot do what operators do.
+    /// Handles a message from a ``ControllerLink``; only lease requests and appends are allowed, no operator commands.
     package func answer(linked message: [UInt8]) async -> [UInt8] {
         do throws(HoldfastError) {
             let request = try ControlMessage(decoding: message[...])
@@ -60,7 +60,7 @@ extension ControlTarget {
                 let answer = try await ControlSession(by: "a link") { self }.answer(request) { _ in }
                 guard request.kind == "append" else { return answer.linked }
             }
-            // The receipts for many regions would be longer than a link reads.
+            // Omit the receipts: with many regions, they would exceed the response size that a link reads.
             return ControlMessage("ok", ["queued": true]).linked
         } catch {
             return ControlMessage(error).linked
@@ -84,6 +84,6 @@ struct LocalLink: ControllerLink {
 }
 
 extension ControlMessage {
-    /// The message without its length, as the body of an HTTP request or response.
+    /// The message without its length prefix, as the body of an HTTP request or response.
     package var linked: [UInt8] { Array(encoded()[4...]) }
 }

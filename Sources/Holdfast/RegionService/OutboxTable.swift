@@ -4,10 +4,10 @@ public import RegionFailover
 public import ReplayFormat
 internal import ReplayStore
 
-/// The writes that a SQLite or PostgreSQL database has saved, until they are in the queues of the other regions.
+/// A transactional outbox: a SQLite or PostgreSQL table that holds writes until they are in the other regions' queues.
 ///
-/// A process can crash after the COMMIT of a change and before `append`. So save the write in the transaction of the
-/// change, and let ``relay(from:query:append:)`` append it, also after a restart. With GRDB:
+/// A process can crash between the COMMIT of a change and its `append`. To close that gap, save the write in the same
+/// transaction as the change, and let ``relay(from:query:append:)`` append it later, even after a restart. With GRDB:
 ///
 /// ```
 /// try await database.write { db in
@@ -16,15 +16,15 @@ internal import ReplayStore
 /// }
 /// ```
 ///
-/// The database numbers the writes in the order of the commits, without gaps. For this, the transactions that insert a
-/// write wait for each other from that statement on. Run it before your change, as `save` does: otherwise two changes on
-/// PostgreSQL can run in another order than their writes.
+/// The database numbers the writes in commit order, without gaps. To do so, the insertion locks a counter row until the
+/// transaction ends, which serialises the transactions that insert a write. Take that lock before your change, as
+/// `save` does. Otherwise two changes on PostgreSQL can run in a different order than their writes.
 ///
-/// A ``RegionService`` notices if the database was restored, or copied from another region. If you call `relay` yourself,
-/// run `DELETE FROM holdfast_outbox_counter` after a restore, before the first new write. Otherwise new writes get the
-/// numbers of lost ones, and count as repeated.
+/// A ``RegionService`` detects that the database was restored, or copied from another region. If you call `relay`
+/// yourself, run `DELETE FROM holdfast_outbox_counter` after a restore, before the first new write. Otherwise new
+/// writes reuse the sequence numbers of lost ones, and are discarded as duplicates.
 public enum OutboxTable {
-    /// The statements that create the tables if they do not exist; SQLite from 3.24 on and PostgreSQL take them.
+    /// The statements that create the tables if they do not exist, for SQLite 3.24 or later and for PostgreSQL.
     public static let schema = [
         """
         CREATE TABLE IF NOT EXISTS holdfast_outbox_counter (
@@ -47,14 +47,14 @@ public enum OutboxTable {
 
     // MARK: Saving
 
-    /// Makes the change of a client's request and saves its write, unless the request has had its effect before.
+    /// Applies a client's request and saves its write in the outbox, unless the request has already been applied.
     ///
-    /// A client can repeat its request here or in another region. Each database then has one effect, since
-    /// ``AppliedTable`` knows the ID too. Call this in a transaction of your own, and roll back if it throws. SQLite needs
-    /// version 3.35 for it.
+    /// A client can retry its request in this or another region. Each database still applies it only once, because
+    /// ``AppliedTable`` deduplicates by the same ID. Call this inside your own transaction, and roll back if it throws.
+    /// It needs SQLite 3.35 or later, or PostgreSQL.
     ///
     /// - Parameters:
-    ///   - request: The ID that the client has chosen: 1 to 255 bytes. It must differ from those of all other clients.
+    ///   - request: The idempotency key that the client has chosen: 1 to 255 bytes, unique among all requests.
     ///   - key: The key of the write.
     ///   - value: The value, from which the other regions make the same change.
     ///   - query: Runs a statement in the transaction, and returns the first column of its rows, which is text.
@@ -78,7 +78,7 @@ public enum OutboxTable {
         return true
     }
 
-    /// Does the same with a driver whose calls are asynchronous.
+    /// Applies a client's request and saves its write, like the synchronous `save`, with an asynchronous driver.
     @discardableResult
     public static func save(
         request: String,
@@ -96,7 +96,7 @@ public enum OutboxTable {
         return true
     }
 
-    /// Makes the statements that save a write.
+    /// Returns the SQL statements that save a write in the outbox.
     ///
     /// They have no parameters. The key and the value are in base64, so they need no escapes.
     ///
@@ -135,14 +135,14 @@ public enum OutboxTable {
     ///
     /// `save` takes the lock before the change, so that changes run in the order of their numbers.
     private static func counting(_ step: Int) -> String {
-        // A new counter gets a higher incarnation than any earlier one, so its numbers name new writes.
+        // A new counter takes the time as its incarnation, so that its writes do not reuse earlier identities.
         """
         INSERT INTO holdfast_outbox_counter (id, incarnation, last) VALUES (1, \(System.wallMilliseconds), \(step))
         ON CONFLICT (id) DO UPDATE SET last = holdfast_outbox_counter.last + \(step)
         """
     }
 
-    /// Makes the statements that save a write whose key and value are text.
+    /// Returns the SQL statements that save a write whose key and value are text.
     ///
     /// See ``insertion(key:value:kind:)-([UInt8],_,_)``.
     public static func insertion(
@@ -155,16 +155,16 @@ public enum OutboxTable {
 
     // MARK: Relaying
 
-    /// The most writes in a call of `append`, unless ``OutboxRelay`` has found that more get through.
+    /// The maximum number of writes per `append`, unless ``OutboxRelay`` has found that larger batches succeed.
     static let writesMax = 500
-    /// The most bytes in a call of `append`; a larger write goes alone.
+    /// The maximum number of bytes per `append`; a larger write is sent on its own.
     private static let bytesMax = 4 << 20
 
-    /// Appends the first saved writes, and then deletes them from the database.
+    /// Appends the oldest writes of the outbox, and then deletes them from the database.
     ///
-    /// ``RegionService`` does this for you. Otherwise call it in a loop, and wait for a moment when it returns nil. If the
-    /// process crashes before the deletion, the writes are appended again, and the queues know their identities: they are
-    /// queued once.
+    /// ``RegionService`` does this for you. Otherwise call it in a loop, and sleep briefly when it returns nil. If the
+    /// process crashes before the deletion, the writes are appended again, and the queues deduplicate them by their
+    /// identities.
     ///
     /// - Parameters:
     ///   - origin: The region of the database.
@@ -172,8 +172,8 @@ public enum OutboxTable {
     ///     transaction of its own.
     ///   - append: Appends the writes to the queues of the regions that need them, in one call.
     /// - Returns: The result of `append`; nil if no writes were saved.
-    /// - Throws: The errors of the closures, and ``HoldfastError`` with `damaged` if a row is not one of this table. The
-    ///   writes stay in the database then.
+    /// - Throws: The errors of the closures, and ``HoldfastError`` with `damaged` if a row is malformed. The writes
+    ///   then stay in the database.
     @discardableResult
     public static func relay<Receipt>(
         from origin: RegionID,

@@ -8,21 +8,25 @@ internal import ReplayStore
 public import ServiceLifecycle
 #endif  // ServiceLifecycleSupport
 
-/// Runs all that Holdfast does in one region of a service that replicates through an outbox.
+/// Runs Holdfast's background work in one region of a service that replicates through an outbox.
 ///
-/// In each region it keeps the lease, and moves the writes of your ``OutboxTable`` to the queues. In the region with the
-/// store it also runs the controller with its socket, sends the queues, and readmits regions that are back. An outbox is
-/// safe only for writes that can be applied in any order: see `Documentation/Outbox.md`. For all others, use ``ReplicatedDatabase``.
+/// In every region it renews the lease, and relays the writes of your ``OutboxTable`` to the queues. In the region that
+/// hosts the store, it also runs the controller with its control socket, replays the queues, and readmits regions that
+/// have recovered.
+///
+/// An outbox is safe only for writes that can be applied in any order; see `Documentation/Outbox.md`. For all other
+/// writes, use ``ReplicatedDatabase``.
 public final class RegionService: Sendable {
     /// Runs a statement in your database as a transaction of its own, and returns the first column of its rows as text.
     ///
-    /// Several tasks can call it at once, and while your own transactions are open: use a pool of connections, or a queue.
+    /// Several tasks can call it at once, and while your own transactions are open: use a pool of connections, or a
+    /// queue.
     public typealias Query = @Sendable (_ statement: String) async throws -> [String]
 
     /// The parts that only the region with the store has.
     typealias Home = (controller: RegionFailoverController, replay: ReplayService, readmits: Bool)
 
-    /// How long the relay and then the replay may go on at the end; Docker kills a process ten seconds after SIGTERM.
+    /// The shutdown budgets of the relay and then the replay; Docker kills a process ten seconds after SIGTERM.
     private static let (relayMilliseconds, replayMilliseconds): (Int64, Int64) = (2000, 5000)
 
     /// The region of this process.
@@ -33,13 +37,13 @@ public final class RegionService: Sendable {
     private let ending = QueueSignal()
     private let receiver = BatchReceiver()
 
-    /// Creates the service of the region that has the store: `local` in its configuration.
+    /// Creates the service of the region that hosts the store, which is `local` in its configuration.
     ///
     /// - Parameters:
     ///   - controller: The controller; ``run()`` closes it.
     ///   - sinks: The target of each region that gets writes. Include this region if other regions write too.
-    ///   - outbox: Reaches the database with the outbox; nil in a place without data.
-    ///   - readmits: Whether a demoted region becomes a secondary again once it answers and has caught up.
+    ///   - outbox: Runs statements in the database that has the outbox; nil if this region has no database.
+    ///   - readmits: Whether to readmit a demoted region automatically once it responds again and has caught up.
     public convenience init(
         _ controller: RegionFailoverController,
         sinks: [RegionID: any ReplayTarget],
@@ -61,9 +65,9 @@ public final class RegionService: Sendable {
     /// - Parameters:
     ///   - region: The region of this process.
     ///   - regions: The regions that get its writes; its own name is ignored.
-    ///   - controller: The way to the controller, such as an `HTTPLink`.
-    ///   - outbox: Reaches the database with the outbox.
-    ///   - logger: Gets a line when the controller or the database fails.
+    ///   - controller: The transport to the controller, such as an `HTTPLink`.
+    ///   - outbox: Runs statements in the database that has the outbox.
+    ///   - logger: Receives a message when the controller or the database fails.
     public convenience init(
         _ region: RegionID,
         regions: [RegionID],
@@ -98,7 +102,8 @@ public final class RegionService: Sendable {
         lease: @escaping @Sendable (LeaseRequest) async throws -> Lease
     ) {
         (self.region, self.worker, self.home) = (region, worker, home)
-        // The store refuses log entries from a primary that is behind, but nothing would stop a commit with an outbox.
+        // With an outbox, the keeper must hold back writes until a new primary has applied its backlog. With a
+        // write-ahead log, the store itself refuses entries from a primary that is behind.
         keeper = LeadKeeper(
             region: region,
             time: SystemTime(),
@@ -110,14 +115,14 @@ public final class RegionService: Sendable {
         }
     }
 
-    /// The lead by the controller's last answer; nil before the first one.
+    /// The primary and the epoch in the controller's latest response; nil before the first one.
     ///
     /// The value can be outdated. Use it to redirect clients; only `write` decides whether this region may write.
     public var lead: Lead? { keeper.lead }
 
-    /// Why saved writes do not reach the queues now; nil while they do.
+    /// The error that currently keeps the outbox's writes from reaching the queues; nil while the relay works.
     ///
-    /// They stay in the outbox, and the relay tries again.
+    /// The writes stay in the outbox, and the relay retries.
     public var outboxFailure: (any Error)? { worker?.failure.withLock { $0 } }
 
     /// The writes of other regions that this database lacks although it has later ones; checked once a second.
@@ -126,17 +131,17 @@ public final class RegionService: Sendable {
     /// dropped or became dead letters. Each new gap is logged too.
     public var appliedGaps: [AppliedGap] { (worker as? OutboxRelay)?.gaps.withLock { $0 } ?? [] }
 
-    /// Runs `body` if this region leads, and then sends what it has saved in the outbox.
+    /// Runs `body` if this region is the primary and holds a lease, and then wakes the outbox relay.
     ///
     /// After a failover, the new primary first applies the writes that were in its queue at its promotion.
     ///
     /// - Parameters:
-    ///   - waitMilliseconds: How long to wait out a start or a change of the lead.
-    ///   - body: Commits your change together with a row in the outbox. It gets the epoch, and must commit within half a
-    ///     lease.
+    ///   - waitMilliseconds: How long to wait for a lease, for example during startup or a change of primary.
+    ///   - body: Commits your change together with a row in the outbox. It receives the epoch, and must commit within
+    ///     half the lease duration.
     /// - Returns: The result of `body`.
-    /// - Throws: ``HoldfastError`` with `notLeader` if `body` has not run; ``HoldfastError/region`` is the acting primary,
-    ///   as far as it is known. Otherwise the error of `body`.
+    /// - Throws: ``HoldfastError`` with `notLeader` if `body` has not run; ``HoldfastError/region`` is the acting
+    ///   primary, as far as it is known. Otherwise the error of `body`.
     @discardableResult
     public func write<Value>(waitMilliseconds: Int64 = 5000, _ body: (_ epoch: UInt64) async throws -> Value)
         async throws -> Value
@@ -150,7 +155,7 @@ public final class RegionService: Sendable {
 
     /// Handles a request with the writes of other regions, as ``BatchReceiver/receive(headers:body:apply:)`` does.
     ///
-    /// A body has up to 32 MiB. Let only your own regions send one.
+    /// A body can be up to 32 MiB long. Accept requests only from your own regions.
     public func receive(
         headers: some Sequence<(String, String)>,
         body: some Sequence<UInt8>,
@@ -159,9 +164,10 @@ public final class RegionService: Sendable {
         try await receiver.receive(headers: headers, body: body, apply: apply)
     }
 
-    /// Answers a message that the ``ControllerLink`` of another region has sent; an error is an answer too.
+    /// Handles a message from the ``ControllerLink`` of another region; errors are encoded in the response.
     ///
-    /// A message asks for a lease or appends writes, and has up to 32 MiB. Let only your own regions send one.
+    /// A message requests a lease or appends writes, and can be up to 32 MiB long. Accept messages only from your own
+    /// regions.
     public func answer(_ message: some Sequence<UInt8>) async -> [UInt8] {
         guard let home else {
             let text = "Region '\(region)' has no controller. Nothing was changed. Link to the region with the store."
@@ -170,14 +176,15 @@ public final class RegionService: Sendable {
         return await LocalQueues(home.controller).answer(linked: Array(message))
     }
 
-    /// Runs until the task is cancelled or its service group shuts down, and then ends within eight seconds.
+    /// Runs until the task is cancelled or its service group shuts down, and then returns within eight seconds.
     ///
-    /// At the end it refuses new writes, empties the outbox, finishes the sends that are under way, and closes the store.
-    /// Writes that are left stay in the outbox or in the queues. Call this only once.
+    /// During shutdown it refuses new writes, drains the outbox, finishes the sends in flight, and closes the store.
+    /// Any remaining writes stay in the outbox or in the queues. Call this only once.
     ///
-    /// - Throws: ``HoldfastError``, with `unknownRegion` or `replayerActive`, or when the store cannot be used any more.
+    /// - Throws: ``HoldfastError``, with `unknownRegion` or `replayerActive`, or when the store cannot be used any
+    ///   more.
     public func run() async throws {
-        // The parts are detached, since a cancellation or a shutdown must not end them all at once.
+        // Run the parts in a detached task, so that a cancellation stops them in order instead of all at once.
         let parts = Task.detached { await self.runParts() }
         let failure = await withTaskCancellationHandler {
             #if ServiceLifecycleSupport
@@ -211,7 +218,7 @@ public final class RegionService: Sendable {
             await ending.wait(for: nil, after: 0, atMost: 500)
         }
         renewing.cancel()
-        // Nobody waits for these two tasks, because a database that hangs must not hold up the end.
+        // The keeper and the relay are cancelled but not awaited, so that a hung database cannot block the shutdown.
         await worker?.finish(within: Self.relayMilliseconds)
         relaying?.cancel()
         home?.replay.shutDown()
@@ -223,7 +230,7 @@ public final class RegionService: Sendable {
 }
 
 extension RegionFailoverController {
-    /// Readmits the demoted regions that answer, and are less than a second behind.
+    /// Readmits the demoted regions that respond again and have a replication lag below one second.
     fileprivate func readmitReturned() async {
         guard failover.committed.statuses.contains(where: \.awaitsReadmission) else { return }
         for row in await health().regions where row.role.awaitsReadmission(row.state) && row.oldestMilliseconds < 1000 {

@@ -3,12 +3,12 @@ private import Platform
 public import ReplayFormat
 internal import ReplayStore
 
-/// The IDs of the clients' requests that have had their effect in a database, whichever region took them.
+/// The deduplication table: the IDs of the client requests that a database has applied, whichever region accepted them.
 enum RequestTable {
     static let schema =
         "CREATE TABLE IF NOT EXISTS holdfast_requests (id_base64 TEXT PRIMARY KEY, seen_ms BIGINT NOT NULL)"
 
-    /// The beginning of a write's clock that holds the ID of a request.
+    /// The prefix of a write's `clock` field that marks the rest as a request ID.
     private static let mark = Array("holdfast-request:".utf8)
     private static let bytesMax = 255
 
@@ -27,7 +27,7 @@ enum RequestTable {
         }
     }
 
-    /// The statements that return those of the IDs that are in the table; ``bytes(_:)`` decodes their rows.
+    /// The statements that select which of these IDs are in the table; ``bytes(_:)`` decodes their rows.
     static func lookups(_ requests: [String]) -> [String] {
         valueLists(requests.map { "'\(base64Text(Array($0.utf8)))'" }).map { list in
             "SELECT id_base64 FROM holdfast_requests WHERE id_base64 IN (\(list))"
@@ -36,10 +36,10 @@ enum RequestTable {
 
     static func bytes(_ row: String) -> [UInt8]? { base64Bytes(Array(row.utf8).span) }
 
-    /// The statements that store the IDs in these clocks, and return those that are new; none for other clocks.
+    /// The statements that insert the request IDs in these clocks and return the new ones; other clocks are ignored.
     static func claims(_ clocks: [[UInt8]]) -> [String] {
         let now = System.wallMilliseconds
-        // Two transactions cannot wait for each other if both take the IDs in the same order.
+        // Insert the IDs in sorted order, so that two transactions cannot deadlock.
         let rows = Set(clocks.compactMap(id)).sorted().map { "('\($0)', \(now))" }
         return valueLists(rows).map { values in
             """
@@ -49,7 +49,7 @@ enum RequestTable {
         }
     }
 
-    /// The writes without a request, and the first one of each request that ``claims(_:)`` has returned.
+    /// Deduplicates writes: keeps those without a request ID, and the first write of each newly claimed ID.
     static func unrepeated(_ writes: [OutstandingWrite], claimed: [String]) -> [OutstandingWrite] {
         var claimed = Set(claimed)
         return writes.filter { write in id(write.clock).map { claimed.remove($0) != nil } ?? true }
@@ -65,8 +65,8 @@ enum RequestTable {
 }
 
 extension OutstandingWrite {
-    /// The ID of the client's request, if `OutboxTable.save` or a ``ReplicatedDatabase`` has made this write.
+    /// The ID of the client's request, if `OutboxTable.save` or a ``ReplicatedDatabase`` created this write.
     ///
-    /// It travels in ``clock``.
+    /// The ID is stored in ``clock``.
     public var request: String? { RequestTable.request(in: clock).map { String(decoding: $0, as: UTF8.self) } }
 }

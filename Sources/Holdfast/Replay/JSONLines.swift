@@ -2,12 +2,12 @@ public import ReplayFormat
 public import ReplayStore
 package import TextFormats
 
-// The lines in which entries travel to other regions.
+// The JSON Lines wire format in which entries are delivered to other regions.
 
 extension ReplayBatch {
     /// The entries as JSON lines: one object for each, in order, each followed by a newline.
     ///
-    /// `HTTPSink` posts this body, and describes its members. The receiver decodes it with `[QueueEntry](jsonLines:)`.
+    /// `HTTPSink` posts this body, and documents its fields. The receiver decodes it with `[QueueEntry](jsonLines:)`.
     public var jsonLines: [UInt8] { jsonLines(values: .base64) }
 
     package func jsonLines(values: ValueForm) -> [UInt8] {
@@ -22,12 +22,12 @@ extension ReplayBatch {
 }
 
 extension [QueueEntry] {
-    /// Decodes a body that ``ReplayBatch/jsonLines`` has made: the entries in order, with their positions.
+    /// Decodes a body in the format of ``ReplayBatch/jsonLines`` into its entries, in order and with their positions.
     ///
     /// - Parameter lines: The whole body, such as the `readableBytesView` of a `ByteBuffer`. Limit its size before you
     ///   read it into memory: ``ReplaySettings`` limits that of a batch.
     /// - Throws: ``HoldfastError`` with `invalidConfiguration` if any line is not a complete entry. The message names
-    ///   the line and the fault, and repeats no data. Then answer 400, and apply nothing.
+    ///   the line and the problem, and quotes no data. In that case, respond with status 400 and apply nothing.
     public init(jsonLines lines: some Sequence<UInt8>) throws(HoldfastError) {
         self = []
         let body = Swift.Array(lines)

@@ -15,32 +15,32 @@ public typealias ReplaySink = @Sendable (_ batch: ReplayBatch) async throws -> V
 
 /// The error that a ``ReplaySink`` throws when the region cannot be reached or is overloaded.
 ///
-/// The send is repeated until it succeeds. It does not count towards ``ReplaySettings/attemptsMax``. If the region is
-/// overloaded, it gets smaller batches at a lower rate.
+/// The send is retried until it succeeds, and does not count towards ``ReplaySettings/attemptsMax``. If the region is
+/// overloaded, congestion control reduces its batch size and its rate.
 public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConvertible {
     /// The problem, as text for operators.
     public var description: String
-    /// The wait that the region asks for, in milliseconds; nil if it asks for none.
+    /// The delay that the region requests before the next send, in milliseconds; nil if it requests none.
     ///
-    /// The next send waits at least that long. Values above five minutes count as five minutes. Any value, also 0, says
-    /// that the region is overloaded.
+    /// The next send waits at least that long, up to five minutes. Any value, including 0, signals that the region is
+    /// overloaded.
     public var retryAfterMilliseconds: Int64?
-    /// Whether nothing of the batch has reached the region, for example because the connection was refused.
+    /// Whether no part of the batch has reached the region, for example because the connection was refused.
     ///
-    /// The region then gets its old rate again as soon as it is back. Use this only if it is certain: a region that
-    /// breaks a connection or answers late may be overloaded.
+    /// Such a failure does not count as congestion, so the region gets its previous rate as soon as it is back. Set
+    /// this only if it is certain: a region that drops a connection or responds late may be overloaded.
     public var isUnreachable = false
 
     /// Creates an error for a region that may be overloaded.
     public init(_ description: String) { self.description = description }
 
-    /// Creates an error for a region that may be overloaded, or that nothing of the batch has reached.
+    /// Creates an error that says whether the region was unreachable, as opposed to possibly overloaded.
     public init(_ description: String, isUnreachable: Bool) {
         self.description = description
         self.isUnreachable = isUnreachable
     }
 
-    /// Creates an error with the wait that the region asks for.
+    /// Creates an error with the delay that the region requests.
     public init(_ description: String, retryAfterMilliseconds: Int64?) {
         self.description = description
         self.retryAfterMilliseconds = retryAfterMilliseconds
@@ -68,7 +68,7 @@ public struct ReplayStatus: Sendable, Hashable {
     public var entriesPerSecondMax: Double?
     /// The current maximum number of entries in a batch.
     public var batchEntriesMax: Int = 0
-    /// The recent speed of delivery in entries per second, without idle times; 0 before the first batch.
+    /// The recent throughput in entries per second, excluding idle time; 0 before the first batch.
     public var entriesPerSecond: Double = 0
     /// The number of failed sends since the last successful one.
     public var failures: UInt32 = 0
@@ -76,7 +76,7 @@ public struct ReplayStatus: Sendable, Hashable {
     public var lastError: String?
     /// The error of the store that stops the replay, for example of an acknowledgement; nil while the store works.
     public var storeError: HoldfastError?
-    /// The number of times that the store has failed since it last worked.
+    /// The number of consecutive failures of the store.
     public var storeFailures: UInt32 = 0
     /// The time when the region last received a batch; nil before the first.
     public var lastDeliveredAt: Timestamp?
@@ -84,22 +84,21 @@ public struct ReplayStatus: Sendable, Hashable {
     public var redeliveries: UInt64 = 0
 }
 
-/// Sends each region the entries of its queue.
+/// Delivers the entries of each queue to its region, in order and at least once.
 ///
-/// Every region gets its entries in order. A closure gets one batch at a time. With `HTTPSink`, batches grow while there is
-/// a backlog, and several are in flight if the receiver keeps their order: see `Documentation/DeliveryProtocol.md`.
+/// A closure sink gets one batch at a time. With `HTTPSink`, batches grow while there is a backlog, and several are
+/// pipelined if the receiver preserves their order. See `Documentation/DeliveryProtocol.md`.
 ///
-/// A batch is acknowledged when its sink returns, and
-/// counts as a heartbeat of the region. If a send fails or times out, it is repeated after a random wait that grows with
-/// each failure (full jitter). A heartbeat of the region ends the wait, and so does ``retryNow(_:)``. A ``ReplayTarget``
-/// is also asked whether the region is there, several times within `suspectAfterMilliseconds`. The answers are
-/// heartbeats, so the region needs no others.
+/// A batch is acknowledged when its sink returns, and counts as a heartbeat of the region. A send that fails or times
+/// out is retried with exponential backoff and full jitter. A heartbeat of the region ends the backoff, and so does
+/// ``retryNow(_:)``. The service also probes each ``ReplayTarget`` several times per `suspectAfterMilliseconds`. A
+/// successful probe counts as a heartbeat, so such a region need not send heartbeats itself.
 ///
-/// An overloaded region gets smaller batches at a lower rate, which then grow back in steps. A region that fails now and
-/// then keeps its pace.
+/// Congestion control gives an overloaded region smaller batches at a lower rate, and then raises both in steps.
+/// Occasional failures do not reduce the rate.
 ///
-/// ``ReplaySettings`` has the limits, which can be changed at any time. The store keeps the settings, the pauses and
-/// the number of attempts. Delivery is at least once: see the article "Exactly once" for the receiver's side.
+/// The limits are in ``ReplaySettings``, and can be changed at any time. The settings, the pauses and the number of
+/// attempts are persisted in the store. `Documentation/ExactlyOnce.md` explains how a receiver deduplicates writes.
 public final class ReplayService: Sendable {
     private let queues: any ReplayQueues
     private let replays: [RegionID: RegionReplay]
@@ -109,9 +108,9 @@ public final class ReplayService: Sendable {
     ///
     /// - Parameters:
     ///   - controller: The controller whose queues are sent. The service closes it only if
-    ///     ``RegionFailoverController/run()`` has ended before it at a graceful shutdown.
+    ///     ``RegionFailoverController/run()`` ends first during a graceful shutdown.
     ///   - sinks: The target of each region. Regions without one get nothing, and their queues grow.
-    ///   - graceMilliseconds: How long a send may still take after the beginning of a graceful shutdown.
+    ///   - graceMilliseconds: How long a send in flight may continue after a graceful shutdown has begun.
     public convenience init(
         _ controller: RegionFailoverController,
         sinks: [RegionID: any ReplayTarget],
@@ -120,10 +119,10 @@ public final class ReplayService: Sendable {
         self.init(LocalQueues(controller), targets: sinks, graceMilliseconds: graceMilliseconds)
     }
 
-    /// Creates a service that sends by closures; nothing is sent before ``run()``.
+    /// Creates a service that sends through closures; nothing is sent before ``run()``.
     ///
-    /// The service cannot ask these regions whether they are there. So send their heartbeats yourself. The
-    /// parameters are those of the initializer for targets.
+    /// The service cannot probe these regions, so you must report their heartbeats yourself. The parameters are the
+    /// same as in the initialiser for targets.
     @_disfavoredOverload  // So that HTTPSink's `sink` is a target here, not a closure.
     public convenience init(
         _ controller: RegionFailoverController,
@@ -147,10 +146,10 @@ public final class ReplayService: Sendable {
         )
     }
 
-    /// Creates a service that sends by closures.
+    /// Creates a service that sends through closures.
     ///
-    /// `probes`: For each region that can be asked whether it is there, a function that returns once it has answered.
-    /// `targets`: The targets behind the closures, which negotiation and a write-ahead log need.
+    /// `probes` has a liveness check for each region that supports one; it returns once the region has responded.
+    /// `targets` has the targets behind the closures, which feature negotiation and write-ahead replication need.
     package init(
         _ queues: any ReplayQueues,
         sinks: [RegionID: ReplaySink],
@@ -174,22 +173,22 @@ public final class ReplayService: Sendable {
     /// The status of the replay to each region, in byte order of the names.
     public var statuses: [ReplayStatus] { replays.keys.sorted().compactMap { status(of: $0) } }
 
-    /// Ends the wait after a failed send to a region at once, also a wait that the region has asked for.
+    /// Ends the backoff after a failed send to a region, even if the region itself requested the delay.
     ///
-    /// Call it when you know that the region works again. If a send is under way, the next one follows it without a
-    /// wait. This has no effect on a pause, on a rate limit, or on a region without a sink.
+    /// Call it when you know that the region works again. If a send is in flight, the next one follows it without a
+    /// delay. This has no effect on a pause, on a rate limit, or on a region without a sink.
     public func retryNow(_ region: RegionID) { replays[region]?.retryNow() }
 
     /// Sends until the task is cancelled or the service is shut down.
     ///
-    /// On a graceful shutdown (swift-service-lifecycle) or after ``shutDown()``, a send that is under way can finish
-    /// and is acknowledged. After the grace period it is cancelled, and its entries stay queued. No sink is running
-    /// when this returns. Call this only once.
+    /// On a graceful shutdown (swift-service-lifecycle) or after ``shutDown()``, a send in flight may finish and is
+    /// then acknowledged. After the grace period it is cancelled, and its entries stay queued. No sink is running when
+    /// this returns. Call this only once.
     ///
     /// If a region is removed from the deployment, its replay waits until the region is added again. After an error of
-    /// the store, such as a full disk, the service tries again with growing waits, and ``ReplayStatus/storeError`` has
-    /// the error. A batch that was already delivered is then acknowledged without sending it again. Waiting does not
-    /// help against the error `damaged`: close the store and check it.
+    /// the store, such as a full disk, the service retries with backoff, and ``ReplayStatus/storeError`` reports the
+    /// error. A batch that was already delivered is then acknowledged without being sent again. Retrying does not help
+    /// with the error `damaged`: close the store and check it.
     ///
     /// - Throws: ``HoldfastError``, with `unknownRegion` or `replayerActive` before anything is sent; with `closed`,
     ///   `poisoned` or `forkedChild` when the store cannot be used any more.
@@ -208,7 +207,7 @@ public final class ReplayService: Sendable {
         if let failure { throw failure }
     }
 
-    /// Ends ``run()`` after the sends that are under way.
+    /// Makes ``run()`` return once the sends in flight have finished.
     public func shutDown() {
         stop.end()
         queues.signal.wakeAll()

@@ -1,26 +1,27 @@
 public import ReplayStore
 
-/// A way to send batches to a region, which can also ask whether the region's server is there.
+/// A transport that sends batches to a region, and can also probe whether the region's server is alive.
 ///
-/// `HTTPSink` of the product `HoldfastHTTP` is one.
+/// `HTTPSink`, in the product `HoldfastHTTP`, implements it over HTTP.
 public protocol ReplayTarget: Sendable {
     /// Sends a batch as a ``ReplaySink`` does.
     func send(_ batch: ReplayBatch) async throws
 
-    /// Returns once the region's server has answered; throws if it does not answer.
+    /// Checks liveness: returns once the region's server has responded, and throws if it does not.
     ///
-    /// The service calls this several times within `suspectAfterMilliseconds`, also during a send. Each answer counts as
-    /// a heartbeat. It must change nothing in the region, and end soon after its task is cancelled.
+    /// The service calls this several times per `suspectAfterMilliseconds`, even during a send, and counts each success
+    /// as a heartbeat. A probe must change nothing in the region, and must return promptly when its task is cancelled.
     func probe() async throws
 
-    /// Brings a message of a write-ahead log to ``ReplicatedDatabase/receive(_:)`` in the region, and returns the result.
+    /// Delivers a write-ahead log message to ``ReplicatedDatabase/receive(_:)`` in the region, and returns the result.
     ///
-    /// A deployment with write-ahead replication calls this instead of ``send(_:)``. It throws as a ``ReplaySink`` does.
+    /// A deployment with write-ahead replication calls this instead of ``send(_:)``. It throws as a ``ReplaySink``
+    /// does.
     ///
     /// - Parameters:
     ///   - message: The bytes to transmit.
     ///   - batch: The entries in the message, for your logs and metrics; nil if it only checks the database.
-    /// - Returns: The bytes that `receive` has returned for this very message.
+    /// - Returns: The bytes that `receive` returned for this same message.
     /// - Throws: An error if the region has not responded, or `receive` has thrown.
     func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8]
 }
@@ -33,6 +34,7 @@ extension ReplayTarget {
 
     /// The target itself.
     ///
-    /// A program that passes `HTTPSink(url: url).sink` to a ``ReplayService`` gets this one, and so the probes too.
+    /// This lets `HTTPSink(url: url).sink` resolve to the target instead of a closure when it is passed to a
+    /// ``ReplayService``, so that the region is still probed.
     public var sink: any ReplayTarget { self }
 }

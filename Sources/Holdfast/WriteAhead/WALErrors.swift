@@ -10,7 +10,7 @@ public struct DeferredConstraintViolation: Error, Sendable, Hashable, CustomStri
     /// The table with the row that references a missing one.
     public let table: String
 
-    /// A message for people.
+    /// A human-readable message.
     public var description: String { "FOREIGN KEY constraint failed in the table \(table)" }
 }
 
