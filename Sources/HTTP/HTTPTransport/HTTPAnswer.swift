@@ -12,11 +12,10 @@ extension CurlResponse {
         String(decoding: body.prefix(bytesMax), as: UTF8.self).trimmingWhitespace
     }
 
-    /// Whether a load balancer, a gateway or a content delivery network gives this answer when the server behind it is
-    /// away.
+    /// Whether the status is one that a load balancer, gateway or CDN returns when its upstream server is unavailable.
     ///
-    /// 421: the connection leads to another server. 499, 598 and 599: the proxy has given up. 502 to 504: nearly all.
-    /// 520 to 530: Cloudflare, and some others.
+    /// 421 means that the connection leads to another server, and 499, 598 and 599 that the proxy has given up. Nearly
+    /// all proxies use 502 to 504; Cloudflare and some others use 520 to 530.
     var isGatewayError: Bool {
         switch status {
         case 421, 499, 502...504, 520...530, 598, 599: true
@@ -24,13 +23,13 @@ extension CurlResponse {
         }
     }
 
-    /// Whether the region cannot take any batch now.
+    /// Whether the region temporarily cannot accept any batch.
     ///
-    /// 408: the request came too slowly. 425: it came too early. 429: too many came. 507: the disk is full. 509: the
-    /// volume of the contract is used up.
+    /// Besides gateway errors, these are 408 (request timeout), 425 (too early), 429 (too many requests), 507
+    /// (insufficient storage) and 509 (bandwidth limit exceeded).
     var isTemporaryError: Bool { isGatewayError || [408, 425, 429, 507, 509].contains(status) }
 
-    /// The cause of a response that every request would get, whatever writes it has; nil for other responses.
+    /// The misconfiguration behind a response that any request would get, whatever its writes; nil for other responses.
     var configurationError: String? {
         switch status {
         case 401...403: "The server refuses the credentials: check the token and the client certificate"
@@ -39,7 +38,8 @@ extension CurlResponse {
         case 406, 411, 415, 417, 431, 494: "The server refuses the headers of the request: check them"
         case 426, 497, 505: "The server needs another protocol: check the URL's scheme and port"
         case 495, 496: "The server needs a valid client certificate"
-        // nginx sends its codes 494 to 497 as 400, with these words in its error page. Go's server has the last ones.
+        // nginx reports its codes 494 to 497 as 400, with these phrases in its error page. The last phrase is that of
+        // Go's HTTP server.
         case 400 where excerpt.contains("SSL certificate") && excerpt.contains("<center>"):
             "The server needs a valid client certificate"
         case 400 where excerpt.contains("Request Header Or Cookie Too Large"):
@@ -50,7 +50,7 @@ extension CurlResponse {
         }
     }
 
-    /// The wait in `Retry-After`: seconds, or a date, which is compared with the answer's own `Date` if there is one.
+    /// The delay in `Retry-After`, given as seconds or as a date; a date is relative to the response's `Date`, if any.
     var retryAfterMilliseconds: Int64? {
         if let seconds = headers["retry-after"].flatMap({ UInt32($0) }) { return Int64(seconds) * 1000 }
         guard let end = date("retry-after") else { return nil }
@@ -60,7 +60,7 @@ extension CurlResponse {
 }
 
 extension RegionUnavailable {
-    /// Creates the error for a request that got no answer.
+    /// Creates the error for a request that got no response.
     init(_ error: CurlError, from url: URL) {
         self.init("\(url.shown) gave no answer: \(error.reason)", isUnreachable: !error.isSent)
     }

@@ -6,7 +6,8 @@ package import TextFormats
 public struct HTTPClientTLS: Sendable, Hashable {
     /// The file of the certificate authorities to trust, instead of those of the system.
     ///
-    /// If it is nil, the environment variables `SSL_CERT_FILE` (or else `CURL_CA_BUNDLE`) and `SSL_CERT_DIR` can name them.
+    /// If it is nil, the environment variables `SSL_CERT_FILE` (or else `CURL_CA_BUNDLE`) and `SSL_CERT_DIR` can name
+    /// them.
     public var authorityPath: String?
     /// The file of the client's certificate, followed by its chain; nil to send none.
     public var certificatePath: String?

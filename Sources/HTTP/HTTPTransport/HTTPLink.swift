@@ -3,10 +3,11 @@ public import FoundationEssentials
 public import Holdfast
 private import Platform
 
-/// Reaches the controller of a `RegionService` over HTTP: each message is a `POST`.
+/// Connects a region to the controller of a `RegionService` over HTTP, with one `POST` for each message.
 ///
-/// Your route in the region with the store gives the body to `RegionService.answer`, and returns the result with status
-/// 200. `holdfast-node` has that route as `/link`. The proxies are those of the environment, as for ``HTTPSink``.
+/// In the region that hosts the store, your route passes the body to `RegionService.answer`, and returns the result
+/// with status 200. `holdfast-node` serves that route at `/link`. Proxies are configured by the environment, as for
+/// ``HTTPSink``.
 public final class HTTPLink: ControllerLink {
     private static let silenceSecondsMax: UInt64 = 10
 
@@ -19,8 +20,8 @@ public final class HTTPLink: ControllerLink {
     /// Creates a link.
     ///
     /// - Parameters:
-    ///   - urls: The address of the route, or those of all replicas. After a failure, the next message takes the next one.
-    ///   - headers: More headers, such as `Authorization`; they are never logged.
+    ///   - urls: The URL of the route, or those of all replicas. After a failure, the link moves on to the next URL.
+    ///   - headers: Additional headers, such as `Authorization`; they are never logged.
     public convenience init(urls: [URL], headers: [String: String] = [:]) {
         self.init(urls: urls, headers: headers, tls: HTTPClientTLS())
     }
@@ -30,9 +31,10 @@ public final class HTTPLink: ControllerLink {
         (self.urls, self.headers, self.tls) = (urls, headers, tls)
     }
 
-    /// Posts a message, and returns the body of the answer.
+    /// Posts a message, and returns the body of the response.
     ///
-    /// - Throws: `RegionUnavailable` without an answer with status 200; `ReplayMisdirected` for an invalid address.
+    /// - Throws: `RegionUnavailable` unless a complete response with status 200 arrives; `ReplayMisdirected` for an
+    ///   invalid URL.
     public func send(_ message: [UInt8]) async throws -> [UInt8] {
         guard !urls.isEmpty else { throw ReplayMisdirected("The link has no address. Give it that of the controller.") }
         let index = current.withLock { $0 }

@@ -26,7 +26,7 @@ extension CurlRequest {
             }
             all[all.name(name)] = value
         }
-        // libcurl counts the body itself.
+        // libcurl sets Content-Length itself.
         all[all.name("Content-Length")] = nil
         self.init(method, text ?? url.absoluteString, headers: all, body: body)
         do throws(TextFile.Fault) { (authority, identity) = try tls.read() } catch { throw RegionUnavailable(error) }

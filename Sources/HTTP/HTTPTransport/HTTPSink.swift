@@ -4,7 +4,7 @@ public import Holdfast
 package import TextFormats
 private import Zstd
 
-/// Sends the queue of a region over HTTP: each batch is a `POST`, and is delivered once the answer is 2xx.
+/// Delivers a region's queue over HTTP: each batch is a `POST`, and counts as delivered once the response is 2xx.
 ///
 /// ```swift
 /// let service = ReplayService(controller, sinks: ["eu-west-1": HTTPSink(url: url)])
@@ -14,7 +14,7 @@ private import Zstd
 ///
 /// The body is `ReplayBatch.jsonLines`: one object for each entry, in order, each followed by a newline.
 ///
-/// | member | content |
+/// | field | content |
 /// |---|---|
 /// | `region`, `position` | the region of the queue, and the position in it |
 /// | `origin`, `incarnation`, `sequence` | the write's identity, by which the receiver recognises repeated writes |
@@ -27,46 +27,47 @@ private import Zstd
 /// The headers are `Content-Type: application/jsonl`, `Holdfast-Attempt` with the number of the attempt, and, if they
 /// are known, `Holdfast-Epoch` and `Holdfast-Member`. Another `Content-Type` in ``headers`` replaces that one.
 ///
-/// ## The answer
+/// ## The response
 ///
-/// | answer | consequence |
+/// | status | consequence |
 /// |---|---|
-/// | 2xx | the region has stored every entry durably: it must not answer 2xx earlier |
-/// | 408, 421, 425, 429, 499, 502–504, 507, 509, 520–530, 598, 599, none | it is sent again, after `Retry-After` |
+/// | 2xx | the batch is acknowledged, so respond with 2xx only once every entry is stored durably |
+/// | 408, 421, 425, 429, 499, 502–504, 507, 509, 520–530, 598, 599, none | it is retried, after any `Retry-After` |
 /// | 401–407, 410, 411, 414, 415, 417, 426, 431, 494–497, 501, 505, 511 | the same; the error names the cause |
 /// | 3xx | the redirect is not followed: the replay is paused, and the reason names the other address |
 /// | any other | the region refuses the batch |
 ///
-/// The second row is what load balancers, gateways and content delivery networks answer while the servers behind them
-/// are away. An overloaded region should answer 429, or add `Retry-After`: then it gets less at once. The third row is
-/// about the credentials, a proxy, the path or the headers, and so about no particular write. Refuse a write with 400, 409
-/// or 422.
+/// The second row covers what load balancers, gateways and CDNs return while their upstream servers are unavailable. An
+/// overloaded region should respond with 429 or add `Retry-After`, which reduces its rate immediately. The third row
+/// covers problems with the credentials, a proxy, the path or the headers, which no particular write has caused. To
+/// refuse a write, respond with 400, 409 or 422.
 ///
-/// If no connection comes about within ten seconds, the region is unreachable, and keeps its rate.
+/// If no connection is established within ten seconds, the region counts as unreachable, and its rate is not reduced.
 ///
-/// ## Long links
+/// ## High-latency links
 ///
-/// A `ReplayService` lets batches grow while there is a backlog. It also compresses them, and keeps several in flight, if
-/// the receiver announces support, as `BatchReceiver` does. The article "The delivery protocol" has the headers.
+/// A `ReplayService` lets batches grow while there is a backlog. It also compresses and pipelines them if the receiver
+/// announces support, as `BatchReceiver` does. `Documentation/DeliveryProtocol.md` describes the headers.
 ///
 /// ## Probes
 ///
-/// While the region is silent, the service sends it empty batches: a `POST` with the same headers, `Holdfast-Probe: 1`
-/// and no body. That takes the same route through proxies as a write does. Answer it with 2xx, and change nothing. An
-/// error such as 400 or 500 counts as a heartbeat too, unless it is a redirect, that of a gateway, or in the third row.
+/// While the region is silent, the service probes it with empty batches: a `POST` with the same headers,
+/// `Holdfast-Probe: 1` and no body. A probe thus takes the same route through proxies as a write. Respond with 2xx, and
+/// change nothing. An error status such as 400 or 500 counts as a heartbeat too, unless it is a redirect, a gateway
+/// error, or in the third row of the table.
 ///
-/// At most 64 KiB of an answer are read, for at most five seconds: only the status matters. Cookies, caches and stored
-/// passwords are never used. The proxies are those of the environment, as for `curl`: `http_proxy`, `https_proxy`,
-/// `no_proxy`.
+/// The sink reads at most 64 KiB of a response, for at most five seconds, because only the status matters. It never
+/// uses cookies, caches or stored passwords. As with `curl`, proxies are configured by the environment variables
+/// `http_proxy`, `https_proxy` and `no_proxy`.
 public struct HTTPSink: ReplayTarget {
     private static let probeSecondsMax: UInt64 = 10
 
     /// Where batches are posted: an `http` or `https` address.
     public var url: URL { didSet { givenURL = nil } }
-    /// More headers, such as `Authorization`; they are never logged.
+    /// Additional headers, such as `Authorization`; they are never logged.
     ///
-    /// `Content-Length`, `Holdfast-Attempt`, `Holdfast-Stream` and `Holdfast-After` always have the sink's own values, and so
-    /// do `Holdfast-Epoch` and `Holdfast-Member` if they are known.
+    /// `Content-Length`, `Holdfast-Attempt`, `Holdfast-Stream` and `Holdfast-After` always have the sink's own values,
+    /// and so do `Holdfast-Epoch` and `Holdfast-Member` if they are known.
     public var headers: [String: String]
     /// The name of the sender, for `Holdfast-Member`.
     public var member: String?
@@ -85,7 +86,7 @@ public struct HTTPSink: ReplayTarget {
     ///
     /// - Parameters:
     ///   - url: Where batches are posted: an `http` or `https` address.
-    ///   - headers: More headers, such as `Authorization`.
+    ///   - headers: Additional headers, such as `Authorization`.
     ///   - member: The name of the sender, for `Holdfast-Member`; nil leaves the header out.
     ///   - epoch: Returns the value of `Holdfast-Epoch`, such as `{ controller.epoch }`; nil leaves the header out.
     public init(
@@ -126,8 +127,9 @@ public struct HTTPSink: ReplayTarget {
 
     /// Posts a batch, and returns once the region has stored it.
     ///
-    /// - Throws: ``RegionUnavailable`` if the batch is to be sent again, ``ReplayMisdirected`` if the region redirects
-    ///   or the address is invalid, `CancellationError`, and an error with the region's answer if it refuses the batch.
+    /// - Throws: ``RegionUnavailable`` if the batch should be retried, ``ReplayMisdirected`` if the region redirects or
+    ///   the address is invalid, `CancellationError`, or an error that quotes the response if the region refuses the
+    ///   batch.
     public func send(_ batch: ReplayBatch) async throws {
         // No timeout here, because the service cancels a send that takes too long.
         try judge(try await answer(to: try request("POST", batch, body: batch.jsonLines(values: values))))
@@ -142,9 +144,9 @@ public struct HTTPSink: ReplayTarget {
         return Array(answer.text().utf8)
     }
 
-    /// Posts an empty batch, and returns once the region's service has answered.
+    /// Posts an empty batch, and returns once the region's service has responded.
     ///
-    /// - Throws: ``RegionUnavailable`` if there is no answer, or only one that a proxy can give without the service.
+    /// - Throws: ``RegionUnavailable`` if there is no response, or only one that a proxy could have produced by itself.
     public func probe() async throws {
         let result = try await probe(by: "POST")
         let failure: RegionUnavailable
@@ -161,10 +163,10 @@ public struct HTTPSink: ReplayTarget {
         guard try await answersOtherMethods(isBehindProxy: (try? result.get()) != nil) else { throw failure }
     }
 
-    /// Whether the service is running although it has closed the connection of an empty batch.
+    /// Whether the service is running even though it has closed the connection on an empty batch.
     ///
-    /// A receiver that was written for probes by `OPTIONS` can fail in that way. Proxies often answer `OPTIONS`
-    /// themselves, by refusing it or for CORS. So behind a proxy, `GET` must get through too.
+    /// A receiver that was written for `OPTIONS` probes can fail in that way. Proxies often respond to `OPTIONS`
+    /// themselves, to refuse it or for CORS, so behind a proxy a `GET` must get through too.
     private func answersOtherMethods(isBehindProxy: Bool) async throws -> Bool {
         for method in isBehindProxy ? ["GET", "OPTIONS"] : ["OPTIONS"] {
             guard let status = try? await probe(by: method).get().status else { return false }
@@ -246,7 +248,7 @@ public struct HTTPSink: ReplayTarget {
                     + ". Nothing was delivered, and nothing was sent there. Post to the address that takes the writes."
             )
         case let status where answer.isTemporaryError:
-            // 429 is a request for a wait, also without its length.
+            // A 429 signals overload even without `Retry-After`.
             let wait = answer.retryAfterMilliseconds ?? (status == 429 ? 0 : nil)
             throw RegionUnavailable(what + said, retryAfterMilliseconds: wait)
         default:

@@ -31,9 +31,10 @@ package struct NodeClient: Sendable {
         }
     }
 
-    /// Executes a request of the control protocol; `milliseconds` limits the wait for the response, unless it is negative.
+    /// Executes a request of the control protocol; `milliseconds` limits the wait for the response, unless it is
+    /// negative.
     package func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {
-        // A failover responds after the leases, and a switchover may take an hour.
+        // A failover responds only after the leases have expired, and a switchover may take an hour.
         let isLong = ["fail", "switchover"].contains(request.kind)
         let seconds = milliseconds >= 0 ? UInt64(milliseconds / 1000 + 1) : isLong ? 2 * 3600 : 300
         let isChange = ControlOperation.all[request.kind]?.role != .read
