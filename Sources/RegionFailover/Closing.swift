@@ -11,8 +11,9 @@
 /// primary confirms that all its writes are in the queues, and until the target's queue is empty. Without leases, a
 /// switchover waits only for the queue.
 ///
-/// At most one change is pending at a time. It is part of the machine's state, so it survives a restart, and another
-/// process can complete or abort it. An aborted change leaves the primary and the epoch as they were.
+/// At most one change is pending at a time. It is part of the machine's stored state, so if the process that drives it
+/// crashes, the controller later completes a failover or aborts a switchover. An aborted change leaves the primary and
+/// the epoch as they were.
 public struct Closing: Sendable, Hashable {
     /// The kind of a pending change.
     public enum Kind: Sendable, Hashable {
