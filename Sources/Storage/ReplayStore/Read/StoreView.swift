@@ -5,21 +5,21 @@ private import Platform
 package import RegionFailover
 package import ReplayFormat
 
-/// A view of the store as of one moment, which verifies every row that it reads.
+/// A consistent, read-only snapshot of the store, which verifies the checksum of every row that it reads.
 package struct StoreView: RowReader, ~Copyable {
     private let source: RowSource
     package let superblock: Superblock
     package var storeID: StoreID { superblock.store }
-    /// The bytes of rows after which a read should end, if it can be split into several.
+    /// The number of bytes after which a read should stop, if it can be split into several reads.
     package let readBytes: Int
     /// Whether the view knows every table; false if it knows only those that the writer had opened before.
     let knowsTables: Bool
 
-    /// Opens a view of the store in the pages of its data file.
+    /// Opens a view on the pages of a store's data file.
     ///
-    /// `tail`: The later changes, if they were already read; nil to read them from the journal.
-    /// `isComplete`: Whether to refuse a store that is still being written from a dump or another store.
-    /// `isLocked`: Whether this program keeps every writer out of the store.
+    /// `memtable` holds the changes since that commit; if it is nil, they are replayed from the journal. `isComplete`
+    /// rejects a store that is still being loaded from a dump or copied from another store. `isLocked` says that this
+    /// process holds the store's lock, so that there can be no concurrent writer.
     static func open(
         _ snapshot: PageSnapshot,
         with memtable: Memtable?,
@@ -56,9 +56,9 @@ package struct StoreView: RowReader, ~Copyable {
     /// The changes since the last checkpoint.
     var memtable: Memtable { source.memtable }
 
-    /// The position at which the block with an entry at `position` begins; `position` itself if there is none before it.
+    /// The first position of the block that contains `position`; `position` itself if no block starts at or before it.
     ///
-    /// If a queue is read in several transactions, each of them must begin there, since blocks are merged meanwhile.
+    /// A read that spans several snapshots must resume here, because blocks may have been merged in between.
     package func blockStart(of queue: UInt32, at position: UInt64) throws(HoldfastError) -> UInt64 {
         try key(upTo: Key.number(position), in: .queue(queue)).flatMap { try? Key.number(from: $0.span) } ?? position
     }
@@ -68,7 +68,7 @@ package struct StoreView: RowReader, ~Copyable {
         try source.pair(upTo: key, in: table)?.key
     }
 
-    /// Whether the values of a scan stay in memory until the view ends.
+    /// Whether the values that a scan returns stay valid for the lifetime of the view.
     var keepsValues: Bool {
         if case .transaction = source.stored { true } else { false }
     }
@@ -98,9 +98,9 @@ package struct StoreView: RowReader, ~Copyable {
         return StoreView(source: source, superblock: superblock, readBytes: readBytes, knowsTables: isNew)
     }
 
-    /// Refuses a newer format, before anything else is read that may have changed with it.
+    /// Rejects a newer format before reading anything whose layout may have changed with it.
     ///
-    /// The rows `format` and `incomplete` keep their place, their layout and their checksum in every version.
+    /// The rows `format` and `incomplete` keep their key, layout and checksum in every version.
     private static func checkFormat(_ source: RowSource, _ isComplete: Bool) throws(HoldfastError) {
         guard source.has(.superblock) else {
             throw HoldfastError(
@@ -270,7 +270,7 @@ package struct StoreView: RowReader, ~Copyable {
         return events
     }
 
-    /// The number of pairs that a table states.
+    /// The number of pairs in a table, based on LMDB's own count, which has no checksum.
     package func count(_ table: Table) throws(HoldfastError) -> Int { try source.count(table) }
 
     /// The tables that exist, by name.
@@ -307,7 +307,7 @@ package struct StoreView: RowReader, ~Copyable {
         try source.scan(table, from: start, readsValues: false) { (key, _) throws(HoldfastError) in try body(key) }
     }
 
-    /// The number of the last transaction, as far as the journal and its row say it; 0 for a store without a journal.
+    /// The number of the last transaction according to the journal or its row; 0 for a store without a journal.
     package var lastTransaction: UInt64 { source.memtable.transaction ?? superblock.journal?.transaction ?? 0 }
 
     /// The free space in the data file, and the last transaction of the store.

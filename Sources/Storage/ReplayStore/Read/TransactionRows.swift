@@ -2,7 +2,7 @@ private import Bytes
 package import LMDB
 package import ReplayFormat
 
-/// The rows that a transaction of LMDB sees.
+/// The rows of the data file as one LMDB transaction sees them.
 final class TransactionRows {
     private var lmdb: Transaction
     private(set) var databases: [Table: Database]
@@ -46,7 +46,7 @@ final class TransactionRows {
         return try lmdb.lastKey(in: database)
     }
 
-    /// Whether a value of a table has pages of its own.
+    /// Whether a table has values that are stored in overflow pages.
     func hasLargeValues(_ table: Table) throws(LMDBError) -> Bool {
         guard let database = databases[table] else { return false }
         return try lmdb.hasLargeValues(database)
@@ -128,7 +128,7 @@ extension Transaction {
         }
     }
 
-    /// Throws if the row before `start` is damaged: with its right key it may belong after `start`.
+    /// Throws if the row before `start` is damaged, because its true key might lie within the range being scanned.
     private func verifyRow(before start: [UInt8], _ database: Database, _ table: Table) throws(HoldfastError) {
         let rows = try neighbours(of: start, in: database)
         guard let row = rows.first(where: { $0.key.precedes(start) }) else { return }
@@ -177,8 +177,8 @@ extension Cursor {
     /// Moves to the pair after the first ones, whose keys are `front`.
     fileprivate mutating func pass(_ front: [[UInt8]]) throws(LMDBError) -> Bool {
         if let last = front.last, try seek(last), key.array == last {
-            // With damaged keys, the search can end at another pair with the same key. The pair before it shows whether
-            // this is the right one.
+            // With damaged keys, the search can land on a different pair with the same key, so check its predecessor
+            // too.
             let isPlace = try previous() ? front.count > 1 && key.array == front[front.count - 2] : front.count == 1
             if isPlace, try front.count > 1 ? next() : first() { return try next() }
         }

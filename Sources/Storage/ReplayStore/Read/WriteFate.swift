@@ -11,7 +11,7 @@ package enum WriteFate: String, Sendable {
     case dropped, expired, discarded, deleted, damaged, missing, drained, moved
     /// The queue has never accepted it.
     case neverQueued
-    /// It is older than the identities that the queue remembers.
+    /// It is older than the queue's deduplication window.
     case forgotten
     /// It has left the queue, and the store cannot tell whether it was delivered.
     case uncertain
@@ -29,9 +29,9 @@ extension StoreView {
         let log = retainedChanges().departures[row.number] ?? DepartureLog()
         let logged = log.reason(at: position).map(WriteFate.init)
         let rows = try lostRows(at: position, of: region, row)
-        // A range that a limit has dropped also spans the gaps in it, so the rows of those come first.
+        // A range that was dropped for a limit also spans any gaps within it, so the gaps' own rows take precedence.
         if let lost = rows.first(where: { $0.row.reason == .discarded }) ?? rows.first(where: \.row.isRemoval) {
-            // A parked entry that is no dead letter any more, and was not discarded, has been queued again.
+            // A parked entry that is no longer a dead letter and was not discarded must have been requeued.
             return lost.row.reason == .parked
                 ? (.retried, nil) : (WriteFate(rawValue: lost.row.reason.name) ?? .uncertain, lost.row)
         }
