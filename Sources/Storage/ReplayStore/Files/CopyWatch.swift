@@ -1,14 +1,15 @@
 internal import LMDB
 private import Platform
 
-/// Notices when another program copies the files of an open store, as `cp -a`, `rsync` and `tar` do.
+/// Detects that another program, such as `cp -a`, `rsync` or `tar`, is copying the files of an open store.
 ///
-/// Such a program opens and reads one file after the other. Until it has finished, nothing that the copy needs is
-/// overwritten: LMDB keeps the pages of the current commit, and no journal file is reused. After a
-/// transaction that bypassed the journal, no further records are written, since the copy may lack their predecessor.
+/// Such a program reads the files one after another, so its copy is not atomic. While it runs, the store overwrites
+/// nothing that the copy needs: a read transaction pins the pages of the current commit, and no journal file is reused.
+/// After a transaction that bypassed the journal, no further records are written, because the copy may lack the commit
+/// that they depend on.
 ///
-/// This is a precaution, not a guarantee: nothing tells the store when a copy has ended, so it goes by time limits.
-/// Only `holdfast backup` coordinates with the writer.
+/// This is a best-effort heuristic. Nothing tells the store that a copy has finished, so it relies on timeouts. Only
+/// `holdfast backup` coordinates with the writer.
 struct CopyWatch {
     private let directory: String
     private let environment: Environment
@@ -16,11 +17,11 @@ struct CopyWatch {
     /// How many checkpoints there were before the watch began.
     private var checkpoints = 0
     private var readers = FileReaders()
-    /// Until when a copy is expected to open its next file.
+    /// The monotonic time until which a copy is expected to open its next file.
     private var gapEnd: UInt64 = 0
-    /// When a program that still has the data file open is no longer waited for.
+    /// The monotonic time at which protection ends, even if the other program still has the data file open.
     private var deadline: UInt64 = 0
-    /// Keeps LMDB from reusing the pages of a commit.
+    /// A read transaction that keeps LMDB from reusing the pages of a commit.
     private var pin: TransactionRows?
 
     init(_ directory: String, _ environment: Environment) {
@@ -28,29 +29,27 @@ struct CopyWatch {
     }
 
     private static let second: UInt64 = 1_000_000_000
-    /// The slowest copy that is waited for, in bytes a second.
+    /// The assumed minimum speed of a copy, in bytes per second, from which the deadline is computed.
     private static let speedMin: UInt64 = 20 << 20
 
     /// Begins to watch the directory.
     mutating func begin() { events = events ?? DirectoryEvents(directory, counting: DataFile.name) }
 
-    /// Ignores that this process has just opened files of the journal.
+    /// Discards the events that this process caused by opening the journal's files.
     mutating func forget() { readEvents(ignoringJournal: true) }
 
-    /// Lets LMDB reuse the pages that a running copy needs; false if there are none.
-    ///
-    /// Call it when the disk is full.
+    /// Releases the pages that are pinned for a copy, when the disk is full; returns false if none were pinned.
     mutating func giveWay() -> Bool {
         defer { (pin, deadline) = (nil, 0) }
         return pin != nil
     }
 
-    /// Whether a copy is being made.
+    /// Returns whether a copy is in progress, and pins or releases the current commit accordingly.
     ///
     /// Call it before each checkpoint, before the first record after one, and before a journal file is overwritten.
     ///
-    /// To end a watch takes some milliseconds, so a short session begins none. LMDB overwrites pages of a commit in the
-    /// third one after it at the earliest.
+    /// Removing a directory watch takes several milliseconds, so a short session never starts one. The delay is
+    /// tolerable because LMDB overwrites the pages of a commit no earlier than the third commit after it.
     mutating func isCopying() -> Bool {
         if events == nil {
             checkpoints += 1
@@ -102,19 +101,20 @@ private struct FileReaders {
 
     static func isJournal(_ name: String) -> Bool { name.hasPrefix("journal.") }
 
-    /// Counts an event; returns whether it shows a copy that may go on to another file.
+    /// Counts an event, and returns whether it indicates a copy that may continue with another file.
     mutating func take(_ event: DirectoryEvents.Event, isCopying: Bool) -> Bool {
         defer { last = (last.1, event) }
         switch event {
         case Self.dataOpened: (foreign, foreignOpenings) = (foreign + 1, foreignOpenings + 1)
         case Self.directoryClosed where last.0 == Self.directoryOpened && last.1 == Self.dataOpened:
             (own, foreign, foreignOpenings) = (own + 1, foreign - 1, foreignOpenings - 1)
-        // A closing does not say whose it is. Attributing it to an own reader first never ends a protection too early.
+        // A close event does not identify the process. Attributing it to a Holdfast reader first ensures that
+        // protection never ends too early.
         case Self.dataClosed where own > 0: own -= 1
         case Self.dataClosed where foreign > 0:
             foreign -= 1
             return true
-        // An own reader opens the journal only while it has the data file open.
+        // A Holdfast reader opens the journal only while it has the data file open, so any other access is a copy.
         default: return Self.isJournal(event.name) && own == 0 && (event.isOpening || isCopying)
         }
         return false

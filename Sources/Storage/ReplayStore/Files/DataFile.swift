@@ -102,24 +102,24 @@ package enum DataFile {
     /// The offset where a meta page's last field ends: the transaction number, of 8 bytes.
     private static let metaEnd = 152
 
-    /// Refuses a file with damage that LMDB does not notice.
+    /// Checks the data file for structural damage that LMDB would not notice.
     ///
-    /// LMDB has no checksum on its meta page. A torn meta page can mix two commits. Then an older state of the store
-    /// can look like the newest one, or the next commit can overwrite pages in use. The free list, the list of tables
-    /// and the branches show this; they are about one page in a thousand. So do the leaves that are read through LMDB
+    /// LMDB's meta pages have no checksum, and a torn one can mix two commits. An older state can then pass for the
+    /// newest, or the next commit can overwrite live pages. This is detected by checking the free list, the list of
+    /// tables and the branch pages, which are about one page in a thousand, and the leaves that are read through LMDB
     /// when a store is opened.
     ///
-    /// LMDB has no checksum on its other pages either. If a leaf gives too low a number of rows, every reader misses
-    /// the others, and the next put overwrites them. If a branch has a wrong key, a search by key misses rows: an
-    /// identity, for example, seems to be new, and gets a second row. So every count is compared, every key of a
-    /// branch, and every key of the leaves that are searched by key. Queues are read from the head on, and their blocks
-    /// contain their own positions, so only the rows of their leaves are counted. With the depth `trees` every leaf is
-    /// read, and damage that could end a process is refused.
+    /// The other pages have no checksum either. If a leaf's row count is too low, every reader misses the remaining
+    /// rows and the next put overwrites them. If a branch has a wrong key, lookups miss rows, so that a known identity,
+    /// for example, appears to be new. The check therefore verifies every count, every branch key, and every key in the
+    /// leaves that are searched by key. Queues are read sequentially and their blocks contain their own positions, so
+    /// their leaves are only counted. At the depth `trees`, every leaf is read, and damage that could crash the process
+    /// is rejected.
     ///
-    /// Keys that are out of order within a leaf of a queue are not refused: reads find them, and they affect only that
-    /// region.
+    /// Keys that are out of order within a leaf of a queue are tolerated, because reads detect them and they affect
+    /// only that region.
     ///
-    /// If a writer changes the file too fast, the check gives up without an error.
+    /// If a concurrent writer keeps invalidating the check, it gives up without an error.
     ///
     /// - Throws: `damaged`.
     package static func verify(_ path: String, _ depth: PageWalk.Depth) throws(HoldfastError) {
@@ -132,7 +132,7 @@ package enum DataFile {
         }
     }
 
-    /// Refuses the same damage in one commit, whose pages no writer overwrites.
+    /// Runs the same check on one commit; the result is valid only if no writer overwrites its pages meanwhile.
     static func verify(_ file: PageFile, _ meta: Meta, _ depth: PageWalk.Depth) throws(HoldfastError) {
         do throws(PageError) {
             let walk = try PageWalk(file, meta, depth) { name in longTables.contains { name.hasPrefix($0) } }
@@ -154,7 +154,7 @@ package enum DataFile {
     /// When a store is opened, only the last leaf of such a table is read in full. The rows of the others are counted.
     private static let longTables = [queues, "state"]
 
-    /// How often the check is repeated when a writer changes the file during it.
+    /// The maximum number of attempts when a writer changes the file during the check.
     private static let proofsMax = 4
 
     private static func refusal(_ error: PageError, _ path: String) -> HoldfastError {

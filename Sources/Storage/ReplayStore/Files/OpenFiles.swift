@@ -1,12 +1,12 @@
 private import Glibc
 package import Platform
 
-/// The places of an open data file and of the LOCK file beside it, as they were at opening.
+/// The paths and identities that an open data file and its LOCK file had when they were opened.
 ///
-/// The data file belongs to a store or to a receiver's store. If somebody removes a LOCK file, a second process can
-/// lock a new one. Both processes then rely on what they have in memory, so the first one must stop writing. This type
-/// notices such a change as long as the files are not put back. ``foreignWriter`` is for changes that were made before
-/// they were put back.
+/// The data file belongs to a store or to a receiver's store. If the LOCK file is deleted, a second process can create
+/// and lock a new one. Both would then rely on their own in-memory state, so the first must stop writing. This type
+/// detects that situation as long as the files are not put back. If they are, a foreign commit is still detected by its
+/// transaction number and reported as ``foreignWriter``.
 package struct OpenFiles: Sendable {
     /// The absolute path of the data file.
     package let path: String
@@ -16,10 +16,10 @@ package struct OpenFiles: Sendable {
     private let lockIdentity: FileIdentity?
     private let words: (what: String, kept: String)
 
-    /// Notes where the files are.
+    /// Records the paths and identities of the files.
     ///
-    /// `what`: The kind of store that is open, for messages.
-    /// `kept`: What the store has done with the writes that it keeps, for messages, such as "acknowledged".
+    /// The other two arguments are used in messages: `what` names the kind of store, and `kept` describes the writes
+    /// that it has made durable, such as "acknowledged".
     package init(_ file: File, of what: String, kept: String) {
         let path = FileSystem.realPath(file.path)
         self.path = path
@@ -29,13 +29,13 @@ package struct OpenFiles: Sendable {
         words = (what, kept)
     }
 
-    /// Whether the data file has left its place: its directory was removed, renamed or replaced.
+    /// Whether the data file is no longer at its path, because its directory was removed, renamed or replaced.
     package var hasLeft: Bool { identity.map { FileSystem.hasLeft(path, $0) } ?? false }
 
     /// Whether the LOCK file was removed or replaced, so that another process can have locked a new one.
     package var lockHasLeft: Bool { lockIdentity.map { FileSystem.hasLeft(directory + "LOCK", $0) } ?? false }
 
-    /// Why the store refuses every change: its files were moved, replaced or removed.
+    /// The error to reject changes with if the files were moved, replaced or removed; otherwise nil.
     package var gone: HoldfastError? {
         let (what, kept) = words
         if hasLeft {
@@ -69,38 +69,37 @@ package struct OpenFiles: Sendable {
     }
 }
 
-/// Checks before each transaction whether the open files are still in their places.
+/// Checks before each transaction that the open files are still at their paths.
 ///
-/// To search for both paths takes a fifth of the time of a small transaction. So the search is skipped while the
-/// directory's change time stays the same: it changes when a name in the directory is added, removed or renamed, and
-/// when the directory itself is renamed. A rename of a directory further up does not change it, so the paths are
-/// searched after 10 ms in any case.
+/// Looking up both paths takes a fifth of the time of a small transaction, so the lookup is skipped while the
+/// directory's ctime is unchanged. The ctime changes when an entry is added, removed or renamed, and when the directory
+/// itself is renamed. Renaming an ancestor does not change it, so the paths are looked up again after 10 ms regardless.
 struct OpenFilesWatch {
     private let directory: File?
-    /// The directory's time of change when both files were last found.
+    /// The directory's ctime when both files were last found.
     private var changed: Int64?
-    /// The directory's time of change at the last look.
+    /// The directory's ctime at the last check.
     private var seen: Int64?
     private var foundNanoseconds: UInt64 = 0
 
     private static let searchNanoseconds: UInt64 = 10_000_000
-    /// How old a change time must be before an equal one proves that nothing has changed since.
+    /// How old a ctime must be before an equal value proves that nothing has changed since.
     ///
-    /// Two changes within a tick of the system's clock, at most 10 ms, get the same time.
+    /// Two changes within one tick of the kernel's clock, which is at most 10 ms, get the same timestamp.
     private static let tickNanoseconds: Int64 = 20_000_000
 
     init(_ files: OpenFiles) {
         directory = try? File(files.directory, O_RDONLY | O_DIRECTORY)
     }
 
-    /// Whether the directory is as it was at the last search, so that no new one is needed.
+    /// Whether the directory is unchanged since the last lookup, so that no new one is needed.
     mutating func isUnchanged() -> Bool {
         seen = try? directory?.changed()
         guard let seen, seen == changed else { return false }
         return System.monotonicNanoseconds - foundNanoseconds < Self.searchNanoseconds
     }
 
-    /// Notes that all files were found in their places after a call of ``isUnchanged()``.
+    /// Records that all files were found at their paths after a call to ``isUnchanged()``.
     mutating func noteFound() {
         let isOld = seen.map { System.wallMilliseconds * 1_000_000 - $0 > Self.tickNanoseconds } ?? false
         (changed, foundNanoseconds) = (isOld ? seen : nil, System.monotonicNanoseconds)

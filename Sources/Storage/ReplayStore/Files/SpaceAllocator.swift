@@ -3,15 +3,15 @@ internal import LMDB
 private import Logging
 internal import Platform
 
-/// Reserves disk space ahead for the data file, and keeps a separate reserve for acknowledgements.
+/// Preallocates disk space for the data file, and keeps a separate reserve for acknowledgements.
 ///
-/// LMDB writes copies of pages, so even a removal needs disk space. The reserve is a file of its own, `reserve`. On a
-/// full disk, it is emptied before a transaction that makes room, and filled again before the next append, which is
-/// refused until that succeeds. So appends cannot use up the space for acknowledgements.
+/// LMDB is copy-on-write, so even a deletion needs disk space. The reserve is held in a separate file, `reserve`. On a
+/// full disk it is released before a transaction that frees space, and it must be refilled before the next append is
+/// accepted. Appends therefore cannot consume the space that is needed to drain the queues.
 ///
-/// Before LMDB writes to the data file, the file is also made as long as the transaction can need. LMDB does not write
-/// pages that a transaction allocated and freed again. So the file could end before its last page, which would look
-/// like a file that was cut off.
+/// Before LMDB writes, the data file is also extended to the greatest length that the transaction can need. LMDB does
+/// not write pages that a transaction allocates and frees again, so the file could otherwise end before its last page
+/// and appear to be truncated.
 ///
 /// The ``StoreCore`` owns this object.
 final class SpaceAllocator {
@@ -27,9 +27,9 @@ final class SpaceAllocator {
     }
 
     private let file: File
-    /// The places of the data file and the LOCK file at opening.
+    /// The paths and identities that the data file and the LOCK file had when the store was opened.
     let place: OpenFiles
-    /// Checks whether both files are still in their places.
+    /// Checks that both files are still at their paths.
     var watch: OpenFilesWatch
     private let environment: Environment
     private let pageSize: Int
@@ -37,13 +37,14 @@ final class SpaceAllocator {
     private let logger: Logger
     /// The length of the file at opening.
     private let sizeAtOpening: Int64
-    /// All bytes of the file before this offset have disk space.
+    /// The offset up to which the file has disk space allocated.
     private var reservedEnd: Int64 = 0
     /// Whether the last transaction may have freed pages, which the next one cannot use yet.
     var mayHaveFreed = true
-    /// Whether a checkpoint is writing to the data file on another thread.
+    /// Whether a background checkpoint is writing to the data file.
     ///
-    /// The file must not be truncated then, not even to a greater size: the checkpoint may have made it longer just now.
+    /// The file must not be truncated then, even to a larger size, because the checkpoint may have just extended it
+    /// further.
     var isInUse = false
     /// The size of the file `reserve` in bytes.
     private var reserve: Int64 = 0
@@ -62,9 +63,9 @@ final class SpaceAllocator {
         }
     }
 
-    /// The most that is reserved ahead at once: 64 MiB.
+    /// The largest preallocation step: 64 MiB.
     private static let aheadMax: Int64 = 64 << 20
-    /// The least that is reserved ahead at once: 1 MiB.
+    /// The smallest preallocation step: 1 MiB.
     private static let aheadMin: Int64 = 1 << 20
 
     /// The errors for a full disk, a full quota, and the limit on the size of files.
@@ -104,7 +105,7 @@ final class SpaceAllocator {
         if let full = beyondLimits(used + wanted + reserveWanted, wanted) { return .none(full) }
         if reserve < reserveWanted, !takeReserve(reserveWanted), reserve < reserveWanted / 2 {
             guard !isInUse else { return .tight }
-            // On a full disk, the reserve was turned into space ahead of the data file, so release that first.
+            // On a full disk the reserve was converted into preallocated space in the data file, so release that first.
             _ = giveBackAhead(used)
             guard takeReserve(reserveWanted) || takeReserve(reserveWanted / 2) else {
                 return .none(full("the free space is only enough for acknowledgements"))
@@ -123,9 +124,9 @@ final class SpaceAllocator {
     /// The disk space that pending changes need: their pages are at least half full.
     private static func diskBytes(ofPending bytes: Int) -> Int64 { 2 * Int64(bytes) }
 
-    /// Reserves space for a transaction that removes; on a full disk it takes the reserve for this.
+    /// Reserves space for a transaction that only removes data, using the acknowledgement reserve if the disk is full.
     ///
-    /// - Returns: False if it can do so only after the running checkpoint.
+    /// - Returns: False if the caller must first wait for the background checkpoint.
     @discardableResult func makeRoomToRemove(pending: Int = 0) -> Bool {
         mayHaveFreed = true
         let used = used
@@ -145,13 +146,12 @@ final class SpaceAllocator {
         return true
     }
 
-    /// The error for a commit that failed because the disk is full; nil if it failed otherwise, or if its outcome is
-    /// unknown.
+    /// Returns a `full` error if a commit failed cleanly for lack of space; nil for other causes or an unknown outcome.
     ///
-    /// `transaction`: The number of the last commit before the failed one. If LMDB still gives this number, it has not
-    /// written the meta page, so nothing of the failed commit is in the store. If writing the meta page itself failed,
-    /// LMDB has tried to restore the old one. Then nobody knows which of them is on the disk, and LMDB refuses every
-    /// further call. LMDB reports a partial write as `EIO`.
+    /// `transaction` is the number of the last commit before the failed one. If LMDB still reports that number, it has
+    /// not written the meta page, so no part of the failed commit is in the store. If writing the meta page itself
+    /// failed, LMDB has tried to restore the old one; it is then unknown which is on disk, and LMDB rejects every
+    /// further call. LMDB reports a short write as `EIO`.
     func full(_ error: LMDBError, after transaction: UInt64) -> HoldfastError? {
         guard (try? environment.information().lastTransaction) == transaction, !environment.isPanicked else {
             return nil
@@ -163,7 +163,7 @@ final class SpaceAllocator {
         return full("free pages inside the file are too scattered")
     }
 
-    /// Releases the space ahead of the data file, and keeps the reserve.
+    /// Releases the data file's preallocated space, and keeps the reserve.
     func close() {
         let hasLeft = place.hasLeft
         // Another process may be using the space.
@@ -176,7 +176,7 @@ final class SpaceAllocator {
         if reserve < wanted { _ = takeReserve(wanted) || takeReserve(wanted / 2) }
     }
 
-    /// Releases the space that was reserved for a refused opening, so that the file is unchanged.
+    /// Releases the space that was preallocated during a failed open, so that the file is left unchanged.
     func undo() {
         guard reservedEnd > sizeAtOpening, let size = try? file.size() else { return }
         // Keep all pages that LMDB uses, and everything that was in the file before: it may help to examine the damage.
@@ -284,9 +284,9 @@ final class SpaceAllocator {
         )
     }
 
-    /// The most bytes that a transaction with these calls can add to the file.
+    /// An upper bound on the bytes that a transaction with these calls can add to the file.
     ///
-    /// These are the blocks, a partly used page for each, and copies of the tree's pages above them.
+    /// It covers the blocks, a partly used page for each, and the copies of the B-tree pages above them.
     private func bytesMax(_ appends: [AppendCall], _ controls: [GroupCommit.Control]) -> Int64 {
         var bytes = 0
         // Small values share pages, which are at least half full. A large value has pages of its own.

@@ -8,7 +8,7 @@ package import Platform
 package final class StoreDirectory: Sendable {
     package let path: String
     private let identity: FileIdentity
-    /// The open directory: while it is open, the system gives its inode number to no other directory.
+    /// A descriptor for the directory, which keeps its inode number from being reused.
     private let directory: File
     // Both are released in `deinit`, the environment first: the lock must outlive every write.
     private let held: Lock<Held>
@@ -161,14 +161,13 @@ package final class StoreDirectory: Sendable {
         FaultPoint.reach(.storeNote)
     }
 
-    /// Notes in the LOCK file that the store was closed without an error, so that the next opening need not read every
-    /// leaf.
+    /// Records a clean shutdown in the LOCK file, so that the next open does not have to verify every leaf.
     package func noteClosed() { held.withLock { try? $0.lock?.noteClosed() } }
 
-    /// Refuses a data file with damage that could make LMDB end the process.
+    /// Rejects a data file with damage that could crash the process inside LMDB.
     ///
-    /// It reads every branch page. If the last process did not close the store, it also reads every leaf, since a
-    /// damaged leaf may have ended that process.
+    /// It reads every branch page. After an unclean shutdown it also reads every leaf, because a damaged leaf may have
+    /// caused the crash.
     ///
     /// - Throws: `damaged`.
     package func verify(_ data: String) throws(HoldfastError) {
@@ -213,7 +212,7 @@ package final class StoreDirectory: Sendable {
 
     /// Creates LMDB's lock file at `path`, and reserves its disk space.
     ///
-    /// LMDB maps this file into memory. On a full disk, the first access to a page without disk space would end the
+    /// LMDB maps this file into memory. On a full disk, the first access to a page without disk space would crash the
     /// process.
     ///
     /// - Throws: `ELOOP` for a symbolic link.
@@ -228,7 +227,7 @@ package final class StoreDirectory: Sendable {
         }
     }
 
-    /// The size of LMDB's reader table: 128 bytes for its header, and 64 for each place.
+    /// The size of LMDB's reader table: 128 bytes for its header, and 64 for each slot.
     private static let readerTableBytes = Int64(128 + 64 * StoreLimits.readerPlaces)
 
     /// Sets the transaction number in LMDB's reader table to that of the current data file.
@@ -253,7 +252,7 @@ package final class StoreDirectory: Sendable {
     /// Releases the environment, which closes when the last read has ended.
     func closeEnvironment() { held.withLock { $0.environment = nil } }
 
-    /// Removes the files of a journal that the data file does not name.
+    /// Removes the files of a journal that the data file does not refer to.
     package func removeJournal() throws(HoldfastError) {
         do throws(JournalError) {
             try Journal.removeFiles(in: path)

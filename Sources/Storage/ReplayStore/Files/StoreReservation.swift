@@ -1,10 +1,10 @@
 private import Glibc
 package import Platform
 
-/// Waits for a store that another process has open, before this process opens it.
+/// Waits for another process to release a store, and reserves it for this process.
 ///
-/// The locks are kept for the next ``StoreDirectory`` of this process. If they were released before the store is
-/// opened, this process would have to wait behind all others again.
+/// The locks are handed over to this process's next ``StoreDirectory``. Releasing them in between would make this
+/// process queue behind all other waiters again.
 package enum StoreReservation {
     struct Locks: Sendable {
         var directory: DirectoryLock
@@ -13,9 +13,9 @@ package enum StoreReservation {
 
     private static let kept = Lock<[FileIdentity: Locks]>([:])
 
-    /// Waits until no other process has the store at `path` open, or until the time of `patience` is up.
+    /// Waits until no other process has the store at `path` open, or until `patience` times out.
     ///
-    /// If the time is up, the next opening fails with an error that names the other process.
+    /// After a timeout, opening the store fails with an error that names the other process.
     ///
     /// - Returns: Whether this process has the locks.
     @discardableResult

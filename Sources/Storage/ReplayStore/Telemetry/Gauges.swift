@@ -16,7 +16,7 @@ package enum MetricValue: Sendable {
 }
 
 extension MetricName {
-    /// The gauge's value for a queue; nil for a metric that is no gauge of a queue, and for its growth.
+    /// The gauge's value for a queue; nil for the growth gauge and for metrics that are not queue gauges.
     package func value(of queue: QueueStatistics, now: Timestamp) -> MetricValue? {
         switch self {
         case .queueEntries: .whole(queue.entries)

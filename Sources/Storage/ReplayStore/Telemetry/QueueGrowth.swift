@@ -1,10 +1,10 @@
 package import RegionFailover
 
-/// By how many entries each queue has grown lately.
+/// Tracks how much each queue has grown in the last minute.
 package struct QueueGrowth: Sendable {
     private struct Known: Sendable {
         var queue: UInt32
-        /// The length about once a second, from a minute ago on.
+        /// Samples of the queue's length over the last minute, taken about once a second.
         var lengths: [(at: Timestamp, entries: UInt64)] = []
     }
 
@@ -13,9 +13,9 @@ package struct QueueGrowth: Sendable {
 
     package init() {}
 
-    /// Notes the length of a queue.
+    /// Records the length of a queue.
     ///
-    /// - Returns: How many entries it has more than a minute ago, or than at the first call; 0 if it has no more.
+    /// - Returns: The increase in entries over the last minute, or since the first call; 0 if the queue has not grown.
     package mutating func note(_ queue: QueueStatistics, now: Timestamp) -> UInt64 {
         var found = known[queue.region] ?? Known(queue: queue.queue)
         // A region that was removed and added again has a new queue.

@@ -19,9 +19,10 @@ extension Logger {
         }
     }
 
-    /// Logs the calls of which nothing was queued, because their writes had been queued and had left.
+    /// Logs calls that queued nothing because all their writes were duplicates of writes that have left the queue.
     ///
-    /// This is a late retry, or new writes have old numbers and are missing in the region.
+    /// Such a call is either a late retry or contains new writes with reused identities, which the region will never
+    /// receive.
     func departed(_ identities: [WriteIdentity], of region: RegionID) {
         for identity in identities {
             warning(

@@ -78,7 +78,7 @@ struct StoreMetrics: Sendable {
         var retried: UInt64 = 0
         var discarded: UInt64 = 0
         var lost: [Lost] = []
-        /// The first writes of calls that had only known writes, none of which waits any more.
+        /// The first identity of each call that consisted only of duplicates whose originals have left the queue.
         var departed: [WriteIdentity] = []
 
         mutating func accept(_ writes: Int, bytes: Int) {
@@ -184,7 +184,7 @@ package struct ReplayMetrics: Sendable {
     /// Counts a failed send.
     package func failed() { failures.increment() }
 
-    /// Reports the current speed of the replay, and how long the queue will take at its recent speed.
+    /// Reports the current speed of the replay, and the estimated time to drain the queue at its recent speed.
     ///
     /// `rate`: Entries per second; nil for no limit, which is reported as 0.
     package func pace(rate current: Double?, batch entries: Int, secondsToDrained: Double?) {
