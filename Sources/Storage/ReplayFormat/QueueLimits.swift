@@ -4,7 +4,8 @@ private import Bytes
 public struct QueueLimits: Sendable, Hashable {
     /// What happens to an append that would exceed a limit.
     public enum Overflow: UInt8, Sendable, Hashable, CaseIterable {
-        /// The append is refused with `full`, and nothing changes; a caller can ask to wait for room.
+        /// The append fails with `full` and nothing changes; a caller can ask to wait for capacity instead
+        /// (backpressure).
         case reject = 0
         /// The oldest entries are dropped to make room.
         ///

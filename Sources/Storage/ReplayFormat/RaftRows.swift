@@ -63,7 +63,7 @@ package enum RaftRows {
 
     /// One client's session.
     package struct Session: Sendable, Hashable {
-        /// The client knows every outcome below this sequence.
+        /// The client has received the outcome of every command below this sequence.
         package var respondedBelow: UInt64
         /// The index of the session's last command, or of the command that opened it.
         package var lastIndex: UInt64

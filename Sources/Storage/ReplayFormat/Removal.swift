@@ -1,10 +1,10 @@
 private import Bytes
 package import RegionFailover
 
-/// One operation by which an operator has removed entries from a queue, as the history shows it.
+/// An operator's removal of entries from a queue, as the history shows it.
 ///
-/// The row `removals` of the superblock has the last ones. They are not events, because programs written against earlier
-/// releases switch over all kinds of events.
+/// The row `removals` of the superblock holds the most recent ones. They are not events, because a new kind of event
+/// would break programs that switch exhaustively over the existing kinds.
 package struct Removal: Sendable, Hashable {
     package enum Action: UInt8, Sendable, CaseIterable {
         case drop = 1

@@ -6,11 +6,11 @@ private import Bytes
 public struct ReplaySettings: Sendable, Hashable {
     /// What happens to an entry that its region has refused ``attemptsMax`` times.
     public enum Exhaustion: UInt8, Sendable, Hashable, CaseIterable {
-        /// The replay to the region pauses, with the reason; nothing is skipped.
+        /// Replay to the region is paused and the reason is recorded; nothing is skipped.
         case halt = 0
-        /// The entry is parked as a dead letter, and later entries go on.
+        /// The entry becomes a dead letter, and replay continues with the next one.
         case park = 1
-        /// The entry is parked, and every later entry of its key too, so that the order of the key's writes is kept.
+        /// The entry and every later entry with the same key become dead letters, which preserves per-key order.
         case parkKey = 2
 
         /// The name that the tool uses.

@@ -3,8 +3,8 @@ package import RegionFailover
 
 /// The last changes of the primary, of regions' states and of the configuration: the row `changes` of the superblock.
 ///
-/// The history may lose these events soon, because it also gets an event each time that a queue becomes empty. This row
-/// keeps enough changes of each kind to cover months.
+/// The history can evict these events quickly, because it also records an event whenever a queue becomes empty. This
+/// row keeps enough changes of each kind to cover months.
 package struct RetainedChanges: Sendable, Hashable {
     /// An event and its number in the history.
     package struct Change: Sendable, Hashable {

@@ -40,7 +40,7 @@ package struct RowChange: Sendable, Hashable {
         self.value = value
     }
 
-    /// Appends what a record has of the change before its value; the value follows.
+    /// Appends the encoding of the change up to, but not including, its value.
     package func encodeStart(to record: inout [UInt8]) {
         let (name, valueSize) = (table.name.utf8, UInt32(value.count))
         record.append(addingCapacity: 8 + name.count + key.count) {

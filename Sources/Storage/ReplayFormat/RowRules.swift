@@ -5,10 +5,11 @@ internal import RegionFailover
 ///
 /// For example, a decoder ignores a number whose flag is not set. A check reports it.
 package enum RowRules {
-    /// Checks the fields of a row whose checksum is right.
+    /// Validates the fields of a row whose checksum is correct.
     ///
-    /// If a row of `regions`, `lost`, `history`, `dead` or `controller` cannot be decoded, it passes here, because the
-    /// caller decodes it and reports the error. The rows of `controller` that only a writer decodes do not pass.
+    /// An undecodable row of `regions`, `lost`, `history`, `dead` or `controller` is not reported here, because the
+    /// caller decodes it and reports the error itself. The exceptions are the rows of `controller` that only a writer
+    /// decodes.
     package static func check(_ key: [UInt8], _ fields: [UInt8], in table: Table) throws(FormatError) {
         switch table {
         case .superblock: try superblock(key, fields)

@@ -1,16 +1,16 @@
 private import Bytes
 package import RegionFailover
 
-/// Computes a store's time from the machine's clocks: the row `clock` of the superblock.
+/// The row `clock` of the superblock, which derives the store's time from the machine's clocks.
 ///
-/// The boot clock counts the time since the machine started. It never goes back, and is the same for every process. So
-/// until the next restart, the store's time is the boot clock plus a constant, and a change of the wall clock has no
-/// effect. After a restart of the machine, only the wall clock shows the time. It may be wrong. So the store's time
-/// jumps to it, but the entries do not get older by that jump.
+/// The boot clock measures the time since the machine started. It is monotonic and shared by all processes. Until the
+/// next reboot, the store's time is the boot clock plus a constant offset, so a step of the wall clock has no effect.
+/// After a reboot only the wall clock is available, and it may be wrong. The store's time jumps forward to it, but the
+/// jump does not count towards the age of queued entries, so a wrong clock cannot expire them.
 package struct StoreClock: Sendable, Hashable {
     /// One reading of the machine's clocks.
     package struct Reading: Sendable {
-        /// The name of the boot; nil if the system gives none.
+        /// The boot ID; nil if the system does not provide one.
         package var boot: String?
         /// Milliseconds since the machine started.
         package var elapsed: Int64
@@ -24,7 +24,7 @@ package struct StoreClock: Sendable, Hashable {
         }
     }
 
-    /// The name of the boot that ``zero`` belongs to; empty if the system gives none.
+    /// The boot ID that ``zero`` belongs to; empty if the system does not provide one.
     package var boot: String
     /// The store's time when that boot clock was 0.
     package var zero: Timestamp
@@ -32,10 +32,9 @@ package struct StoreClock: Sendable, Hashable {
     ///
     /// The age of entries that were queued before does not include ``skipped`` and ``corrected``.
     package var changed: Timestamp
-    /// By how many milliseconds the wall clock advanced over restarts of the machine, unless somebody has confirmed the
-    /// clock since.
+    /// The milliseconds by which the wall clock advanced across reboots and that no operator has confirmed yet.
     package var skipped: Int64 = 0
-    /// By how many milliseconds the store's time caught up with the wall clock; no entry has waited for them.
+    /// The milliseconds by which the store's time was stepped to catch up with the wall clock; they never count as age.
     package var corrected: Int64 = 0
     /// How far the store's time was behind the wall clock, as last recorded.
     package var behind: Int64 = 0
@@ -71,9 +70,9 @@ extension StoreClock {
         package var to: Timestamp
         package var milliseconds: Int64 { to.milliseconds(since: from) }
 
-        /// The new end of a pause that should end at `end`, so that the jump does not shorten it much.
+        /// Returns the adjusted end of a pause, so that the jump does not shorten the pause significantly.
         ///
-        /// A jump of up to an hour does not change the end, unless the jump alone would end the pause.
+        /// A jump of up to an hour leaves `end` unchanged, unless the jump alone would end the pause.
         package func moved(_ end: Timestamp) -> Timestamp {
             guard end > from, end <= to || milliseconds > StoreClock.hour else { return end }
             return end.advanced(by: milliseconds)
@@ -84,13 +83,11 @@ extension StoreClock {
     package static let minute: Int64 = 60_000
     private static let hour: Int64 = 3_600_000
 
-    /// The clock with which a store continues when it is opened, and the jump over a restart of the machine, if there
-    /// was one.
+    /// Returns the clock with which a store resumes when it is opened, and the jump across a reboot if there was one.
     ///
-    /// `known`: The row of the store; nil for a store that has none yet.
-    /// `stored`: The controller's time as it was last stored.
-    /// `slack`: How far `stored` can be behind the last time that callers have seen.
-    /// `oldest`: When the oldest entry was queued; nil if there is none.
+    /// `known` is the stored row, or nil if there is none yet. `stored` is the controller's time as last stored, and
+    /// `slack` is how far that can lag behind the last time that callers saw. `oldest` is when the oldest entry was
+    /// queued, or nil if all queues are empty.
     package static func resumed(
         _ known: StoreClock?,
         stored: Timestamp,
@@ -101,13 +98,15 @@ extension StoreClock {
         if let known, known.boot == reading.boot {
             let from = known.now(reading.elapsed)
             guard from < stored else { return (known, nil) }
-            // A program that does not know this row has used the wall clock. The time must not go back by itself.
+            // A program that ignores this row has stored a later wall-clock time. Step forward to it, because the
+            // store's time must never go backwards on its own.
             return (known.moved(to: stored, corrected: stored.milliseconds(since: from), oldest, reading), nil)
         }
         let from = max(stored.advanced(by: slack), known?.changed ?? stored)
         let leap = ClockJump(from: from, to: max(from, reading.wall))
         let before = known ?? StoreClock(reading)
-        // Without the name of the boot, a restart looks like the time between two calls. So only a long jump counts.
+        // Without a boot ID, a reboot cannot be distinguished from the pause between two runs, so only a long jump
+        // counts.
         guard leap.milliseconds > (reading.boot == nil ? hour : 0) else {
             var clock = before
             (clock.boot, clock.zero) = (reading.boot ?? "", leap.to.advanced(by: -reading.elapsed))
@@ -136,9 +135,10 @@ extension StoreClock {
         return clock
     }
 
-    /// The clock with its present distance to the wall clock; nil if that has changed by no more than a minute.
+    /// Returns the clock with its current lag behind the wall clock; nil if the lag changed by at most a minute.
     ///
-    /// After a restart of the machine, the store's time jumps to the wall clock. No entry has waited for this distance.
+    /// The lag is recorded so that it is not counted as age when the store's time jumps to the wall clock after a
+    /// reboot.
     package func noting(wall: Timestamp, now: Timestamp) -> StoreClock? {
         let behind = max(0, wall.milliseconds(since: now))
         guard behind.distance(to: self.behind).magnitude > Self.minute else { return nil }
@@ -147,10 +147,10 @@ extension StoreClock {
         return clock
     }
 
-    /// The clock after somebody has confirmed the machine's wall clock.
+    /// Returns the clock after an operator has confirmed that the machine's wall clock is correct.
     ///
-    /// Then the skipped time has really passed. The time that the store was behind has not: entries that were queued
-    /// meanwhile have a time that is too early.
+    /// The skipped time has then really passed, and counts as age. The store's lag behind the wall clock does not
+    /// count, because it only means that entries were stamped too early.
     package func accepting(_ reading: Reading) -> StoreClock {
         let now = now(reading.elapsed)
         var clock = StoreClock(reading)

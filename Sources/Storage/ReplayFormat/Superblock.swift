@@ -42,7 +42,8 @@ package struct Superblock: Sendable, Hashable {
     package static let leaseFeature: UInt64 = 2
     /// The incompatible feature of write-ahead replication: a program that ignored it could bypass the log.
     package static let walFeature: UInt64 = 4
-    /// The incompatible feature of entries that an operator has removed: other programs would take the gaps for damage.
+    /// The incompatible feature of entries that an operator has removed: older programs would report the gaps as
+    /// damage.
     package static let removalFeature: UInt64 = 8
     package static let knownIncompatibleFeatures = journalFeature | leaseFeature | walFeature | removalFeature
     package static let knownReadCompatibleFeatures: UInt64 = 0

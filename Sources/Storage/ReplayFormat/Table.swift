@@ -82,10 +82,11 @@ package enum Row {
         return seal(fields, key: key, inTable: name)
     }
 
-    /// The table's name in the checksum of a row.
+    /// The table name that goes into the checksum of a row.
     ///
-    /// The row of a journal that is in use has a name of its own. A program that does not know the journal refuses the
-    /// store, but its `recover` reads the rows nevertheless. It then reports a damaged row, and not a complete store.
+    /// The row of an active journal deliberately uses a different name. A version without journal support refuses to
+    /// open the store, but its `recover` still reads the rows. The mismatch makes it report a damaged row rather than
+    /// present the data file as a complete store.
     private static func checksumName(of table: Table, _ key: [UInt8], _ fields: Span<UInt8>) -> String {
         guard case .superblock = table, key == JournalMetadata.key, JournalMetadata.isInUse(fields) else {
             return table.name
@@ -102,7 +103,7 @@ package enum Row {
     /// The fields of a stored value.
     package static func open(_ value: Span<UInt8>, key: [UInt8], in table: Table) throws(FormatError) -> [UInt8] {
         let name = checksumName(of: table, key, value)
-        // The first builds with a journal gave this row the checksum of any other row.
+        // For compatibility, fall back to the ordinary checksum, which some existing stores use for this row.
         if name != table.name, let fields = try? open(value, key: key, inTable: name) { return fields }
         return try open(value, key: key, inTable: table.name)
     }

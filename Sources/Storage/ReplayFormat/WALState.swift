@@ -61,7 +61,8 @@ package struct WALState: Sendable, Hashable {
         guard head == nil else { return [] }
         guard !isStale else { return regions }
         let needed = regions.filter { !skipped.contains($0) }
-        // A new store claims no database until it has heard from all, so only the silent ones are to blame.
+        // A new store claims no database until all regions have reported, so until then it waits only for the missing
+        // ones.
         let silent = needed.filter { cursors[$0] == nil }
         return deployment == 0 && !silent.isEmpty ? silent : needed.filter { cursors[$0]?.log != id }
     }
