@@ -19,7 +19,9 @@ package struct JournalID: Sendable, Hashable {
 
 /// Why a journal could not be created, written or read.
 package enum JournalError: Error, Sendable, Hashable {
-    // MARK: Writing; after all errors but `failed`, the open record still exists, and nothing of it has been written
+    // MARK: Writing
+    //
+    // After every error except `failed`, the record is still open and none of it has been written.
 
     /// The record's content is longer than the maximum: shorten it, or store it elsewhere.
     case tooLong(contentSize: Int, contentSizeMax: Int)

@@ -88,7 +88,7 @@ package struct Chain: Sendable {
         var kind: OutstandingWrite.Kind
         var timestamp: Timestamp?
 
-        /// The most bytes of the digest and the entry together, without clock, key and value.
+        /// The maximum number of bytes of the digest and the entry together, without clock, key and value.
         static let sizeMax = 16 + 1 + RegionID.lengthMax + 46
 
         /// Begins the hashed bytes of an entry with the digest before it.

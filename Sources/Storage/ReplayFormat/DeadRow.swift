@@ -29,7 +29,7 @@ package struct DeadRow: Sendable, Hashable {
     /// The offset of the reason in the fields, directly after its length.
     static let reasonOffset = 15
 
-    /// The most bytes of an entry's row, including its key and checksum.
+    /// The maximum number of bytes of an entry's row, including its key and checksum.
     ///
     /// `rawBytes`: The entry's bytes of key, value and clock.
     package static func bytesMax(rawBytes: Int) -> Int { rawBytes + reasonMax + 256 }

@@ -4,8 +4,8 @@ internal import RegionFailover
 /// The writes that have left one queue without being delivered: a row `departures/N` of the superblock.
 ///
 /// The table `lost` has only positions, and no row for entries that were drained or queued again. This log adds the
-/// identities, and those positions. Deliveries are not logged, so they cost nothing: a write that has left the queue and
-/// is not in the log was delivered. That conclusion needs a complete log, which a reader verifies by comparing the
+/// identities, and those positions. Deliveries are not logged, so they cost nothing: a write that has left the queue
+/// and is not in the log was delivered. That conclusion needs a complete log, which a reader verifies by comparing the
 /// counts with the region's counters. Earlier releases ignore the row, and so leave it incomplete.
 package struct DepartureLog: Sendable, Hashable {
     package enum Reason: UInt8, Sendable {

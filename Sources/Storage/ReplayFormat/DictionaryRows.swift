@@ -7,7 +7,7 @@ private import Bytes
 package enum DictionaryRow {
     /// How often each dictionary is stored.
     package static let copies: UInt8 = 2
-    /// The most bytes in a dictionary.
+    /// The maximum number of bytes in a dictionary.
     package static let bytesMax = 64 << 10
 
     /// The key of a copy, counted from 0.

@@ -79,7 +79,7 @@ extension FrameContent {
 }
 
 extension FrameColumns.Numbers {
-    /// The most bytes that the column takes in a frame.
+    /// An upper bound on the bytes that the column takes in a frame.
     fileprivate func sizeMax(_ count: Int) -> Int { 1 + 10 * (all.isEmpty ? 2 : count) }
 }
 
@@ -115,8 +115,8 @@ extension OutputSpan<UInt8> {
         append(copying: bytes)
     }
 
-    /// Adds a column of flags, empty if none is set: mode 0 if none is set, 1 if all are set, 2 with a bit for each, low
-    /// bits first.
+    /// Adds a column of flags, empty if none is set: mode 0 if none is set, 1 if all are set, 2 with a bit for each,
+    /// low bits first.
     @_lifetime(self: copy self)
     fileprivate mutating func append(_ flags: [Bool], _ count: Int) {
         let set = flags.count(where: \.self)

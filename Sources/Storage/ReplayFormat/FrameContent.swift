@@ -6,12 +6,12 @@ package import RegionFailover
 /// Because it contains no positions, a frame can be encoded before its position is known, and the same frame can be
 /// stored in several queues. The article "On-disk format" describes the bytes.
 package enum FrameContent {
-    /// The most entries in one frame.
+    /// The maximum number of entries in one frame.
     package static let entriesMax = 256
-    /// The most bytes of content that a writer puts in one frame, unless one entry alone has more.
+    /// The maximum number of bytes of content that a writer puts in one frame, unless one entry alone has more.
     package static let bytesTarget = 64 << 10
-    /// The most bytes of content that a reader accepts: one entry of the largest size, and the columns that describe
-    /// it.
+    /// The maximum number of bytes of content that a reader accepts: one entry of the largest size, and the columns
+    /// that describe it.
     package static let bytesMax = OutstandingWrite.valueSizeMax + (256 << 10)
 
     /// One entry of a frame.

@@ -40,7 +40,7 @@ package struct Removal: Sendable, Hashable {
     }
 
     package static let key = Key.text("removals")
-    /// The most removals that the row keeps.
+    /// The maximum number of removals that the row keeps.
     static let countMax = 128
 
     package var intent: Intent

@@ -14,7 +14,7 @@ package struct RetainedChanges: Sendable, Hashable {
 
     /// The row's name among those of the superblock.
     package static let key = Key.text("changes")
-    /// The most changes that are kept of each kind.
+    /// The maximum number of changes that are kept of each kind.
     package static let eachMax = 256
 
     /// The changes, in the order of their numbers.

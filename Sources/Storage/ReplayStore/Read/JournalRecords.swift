@@ -90,7 +90,7 @@ package enum JournalRecords {
 }
 
 extension HoldfastError {
-    /// The error for a file of the journal that somebody has removed while a process has the store open.
+    /// The error for a journal file that was removed while a process has the store open.
     fileprivate static func removed(_ path: String) -> Self {
         HoldfastError(
             code: .inUse,

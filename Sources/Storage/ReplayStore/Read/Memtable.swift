@@ -9,7 +9,7 @@ internal import ReplayFormat
 /// is appended and acknowledged between two checkpoints never reaches the data file.
 ///
 /// The invariant is that a memtable belongs to one commit of the data file, and that the two together are the state of
-/// the store after one transaction. Combining it with any other commit would give a wrong result.
+/// the store after one transaction.
 ///
 /// This is a copy-on-write value, so a reader or a background checkpoint takes an immutable snapshot simply by copying
 /// it. A later change duplicates only a small part of one table.

@@ -50,7 +50,7 @@ public struct ReplayBatch: Sendable {
     /// Confirms that the region has received every entry of the batch, and removes them from the queue.
     ///
     /// On return the acknowledgement is durable: even after a crash, the next batch begins after this one. If the call
-    /// throws, assume that the entries are still queued and will be delivered again. Delivery is therefore at least
+    /// throws, the entries may still be queued, in which case they are delivered again. Delivery is therefore at least
     /// once, and a receiver that must not apply a write twice has to deduplicate by its identity.
     ///
     /// - Throws: ``HoldfastError``, with `closed` or `poisoned`, or with ``HoldfastError/Code-swift.struct/staleToken``
@@ -186,8 +186,8 @@ extension ReplayStore {
 
     /// The batches of a region's queue.
     ///
-    /// `entriesMax`: The most entries in a batch, at least 1.
-    /// `bytesMax`: The most raw bytes in a batch; a larger entry is a batch of its own.
+    /// `entriesMax`: The maximum number of entries in a batch, at least 1. `bytesMax`: The maximum number of raw bytes
+    /// in a batch; a larger entry is a batch of its own.
     package func batches(
         for region: RegionID,
         entriesMax: Int,

@@ -48,7 +48,7 @@ package struct RowExcerpt: Sendable {
         }
     }
 
-    /// The most bytes of all parts, apart from the last row.
+    /// The maximum number of bytes of all parts, apart from the last row.
     package static let bytesMax = 32 << 20
     package static let rangesMax = 1024
 

@@ -135,7 +135,8 @@ extension Transaction {
         _ = try table.fields(of: row.value.span, key: row.key)
     }
 
-    /// Throws the error with which ``delete(_:in:)`` would refuse the pair after the first ones, whose keys are `front`.
+    /// Throws the error with which ``delete(_:in:)`` would refuse the pair after the first ones, whose keys are
+    /// `front`.
     func verifyPair(behind front: [[UInt8]], in database: Database) throws(LMDBError) {
         let pageSize = try pageSize()
         var cursor = try cursor(database)

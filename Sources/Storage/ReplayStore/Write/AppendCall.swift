@@ -161,7 +161,8 @@ package final class AppendCall: Sendable {
         frames.indices.reduce(0) { $0 + frames[$1].storedBytesMax }
     }
 
-    /// The most bytes that the call can add to the data file, without copies of the tree's pages above its blocks.
+    /// An upper bound on the bytes that the call can add to the data file, without copies of the tree's pages above its
+    /// blocks.
     func diskBytesMax(pageSize: Int) -> Int {
         let rawBytes = writes.rawBytes
         if frames.isEmpty, new.count <= 1 { return (512 + rawBytes / 64) * regions.count + rawBytes }
@@ -169,7 +170,8 @@ package final class AppendCall: Sendable {
         return (blocks + rawBytes / 64) * regions.count
     }
 
-    /// The most frames that ``PreparedFrame/frames(of:rawBytes:enqueuedAt:codec:level:)`` builds of the writes without identity.
+    /// An upper bound on the number of frames that ``PreparedFrame/frames(of:rawBytes:enqueuedAt:codec:level:)`` builds
+    /// from unnumbered writes.
     private static func framesMax(_ new: [NewWrite], _ rawBytes: Int) -> Int {
         // A frame ends only when the next write does not fit, so any two successive frames exceed one frame's capacity.
         let bytes = rawBytes + 16 * new.count

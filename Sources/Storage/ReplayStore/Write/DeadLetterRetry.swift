@@ -4,7 +4,7 @@ internal import Zstd
 
 /// The dead letters of a selection that one transaction handles, in the order of their positions.
 struct DeadLetterBatch {
-    /// The most dead letters in one transaction.
+    /// The maximum number of dead letters in one transaction.
     fileprivate static let countMax = 16_384
     /// A transaction takes no more dead letters once it has this many raw bytes.
     fileprivate static let bytesMax = 64 << 20

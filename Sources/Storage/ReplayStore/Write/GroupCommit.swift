@@ -15,7 +15,7 @@ private import Synchronization
 ///
 /// The invariant is that at most one transaction runs at a time. A thread can take work only while `isRunning` is
 /// false, and it sets that flag under the same `staged` lock. Appends run in the order of their submission, and a
-/// caller is told of success only after its transaction has committed. A transaction that is in progress is never
+/// caller sees a success only after its transaction has committed. A transaction that is in progress is never
 /// interrupted: cancellation only removes an append that is still staged.
 final class GroupCommit: Sendable {
     let staged = Lock(Staged())

@@ -28,7 +28,7 @@ package struct PreparedFrame: Sendable {
         storedBytesMax - (dictionary == nil ? BlockHeader.dictionarySize : 0) - (isSkipping ? 0 : Bitmap.size(count))
     }
 
-    /// The most bytes that a block adds to its frame: key, header, dictionary number, bitmap and checksum.
+    /// The maximum overhead that a block adds to its frame: key, header, dictionary number, bitmap and checksum.
     package static func blockOverhead(_ entries: Int) -> Int {
         8 + BlockHeader.fixedSize + BlockHeader.dictionarySize + Bitmap.size(entries) + BlockHeader.checksumSize
     }
@@ -117,7 +117,7 @@ package struct PreparedFrame: Sendable {
         )
     }
 
-    /// The most bytes that a write with `rawBytes` takes in a frame before compression.
+    /// An upper bound on the bytes that a write with `rawBytes` takes in a frame before compression.
     static func contentBytesMax(_ rawBytes: Int) -> Int { rawBytes + 150 }
 
     /// The frames of a call: at most 256 entries and 64 KiB in each; a larger entry has a frame of its own.

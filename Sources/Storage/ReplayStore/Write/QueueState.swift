@@ -125,7 +125,7 @@ final class SeenState {
 struct Singles {
     private(set) var writes: [OutstandingWrite] = []
     private(set) var enqueuedAt: [Timestamp] = []
-    /// The most bytes that their block takes; 0 without writes.
+    /// An upper bound on the bytes that their block takes; 0 without writes.
     private(set) var bytes = 0
 
     var count: Int { writes.count }

@@ -66,8 +66,8 @@ package struct SeenRanges: Sendable {
         return changes
     }
 
-    /// Calls `body` with each row to write or delete: a range's first number, and its last sequence, or nil if the range
-    /// was removed.
+    /// Calls `body` with each row to write or delete: a range's first number, and its last sequence, or nil if the
+    /// range was removed.
     ///
     /// Removed ranges come first.
     func forEachChange<Failure: Error>(

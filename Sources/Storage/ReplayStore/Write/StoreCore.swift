@@ -356,7 +356,7 @@ package struct StoreCatalog: Sendable {
         self.store = store
     }
 
-    /// The most changes in `recent`, so that a reader can apply them quickly.
+    /// The maximum number of changes in `recent`, so that a reader can apply them quickly.
     private static let recentMax = 1024
 
     /// Publishes the changes of a committed transaction.

@@ -61,7 +61,7 @@ struct StoreJournal: ~Copyable {
         }
     }
 
-    /// Whether somebody has removed or replaced a file of the journal.
+    /// Whether a journal file was removed or replaced externally.
     var hasLostFile: Bool {
         switch journal {
         case .some(let journal): journal.hasLostFile

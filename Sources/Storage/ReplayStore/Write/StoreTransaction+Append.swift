@@ -172,7 +172,7 @@ extension StoreTransaction {
         }
     }
 
-    /// The most bytes of the call that count against the limits of one queue.
+    /// An upper bound on the bytes of the call that count against the limits of one queue.
     ///
     /// In a replica's store these are the raw bytes, otherwise the bytes as stored. A single write is not compressed
     /// yet, so its size is an upper limit.

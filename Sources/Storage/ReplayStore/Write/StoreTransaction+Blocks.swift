@@ -128,9 +128,9 @@ struct SmallBlocks {
 
     /// Fewer blocks are not worth a merge.
     private static let countMin = 8
-    /// The most entries of a small block: a merge of larger ones takes more time, and saves less.
+    /// The maximum number of entries of a small block: a merge of larger ones takes more time, and saves less.
     private static let entriesMax = 2
-    /// The most bytes of a small block before compression: larger ones are compressed alone.
+    /// The maximum number of bytes of a small block before compression: larger ones are compressed alone.
     private static let bytesMax = 1 << 10
 
     /// Whether any blocks were not taken yet.

@@ -8,7 +8,7 @@ import ReplayFormat
 extension StoreTransaction {
     /// Removes at most `max` entries from the head, and returns them.
     ///
-    /// `bytesMax`: The most raw bytes, unless the first entry alone has more.
+    /// `bytesMax`: The maximum number of raw bytes, unless the first entry alone has more.
     package mutating func drain(
         _ region: RegionID,
         max: Int,

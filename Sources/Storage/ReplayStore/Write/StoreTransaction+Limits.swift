@@ -7,9 +7,9 @@ extension StoreTransaction {
     /// These are absolute targets rather than amounts to remove, so they remain correct after enforcing another limit
     /// has removed entries.
     struct Excess {
-        /// The most entries that can stay.
+        /// The maximum number of entries that can stay.
         var entriesAtMost: UInt64?
-        /// The most bytes that can stay.
+        /// An upper bound on the bytes that can stay.
         var storedAtMost: UInt64?
         /// Entries that were appended before this time cannot stay.
         var before: Timestamp?

@@ -12,7 +12,7 @@ package struct RemovalStep: Sendable, Hashable {
     /// Each range can split two blocks, so this bounds what a transaction writes.
     package static let rangesMax = 256
     package static let positionsMax: UInt64 = 16_384
-    /// The most raw bytes that a step can turn into dead letters.
+    /// The maximum number of raw bytes that a step can turn into dead letters.
     package static let parkedBytesMax = 64 << 20
 
     package var intent: Removal.Intent

@@ -12,7 +12,8 @@ extension WALState {
             }
         }
         self = stored ?? WALState(store: store)
-        // Restoring, loading and recovering all give a store a new identity, and the result can lack the latest entries.
+        // Restoring, loading and recovering all give a store a new identity, and the result can lack the latest
+        // entries.
         if stored?.store != store { (isStale, head) = (true, nil) }
     }
 }
