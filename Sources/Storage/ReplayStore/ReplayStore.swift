@@ -71,8 +71,9 @@ package final class ReplayStore: Sendable {
 
     /// Opens the store in the directory at `path`, or creates one there.
     ///
-    /// `cluster`: The ID of the replicated log, for a replica's store; nil for a standalone store. `prepare`: Runs in a
-    /// transaction of its own before all others, on the writer thread, and installs the store's failover state machine.
+    /// `cluster`: The ID of the replicated log, for a replica's store; nil for a standalone store.
+    /// `prepare`: Runs in a transaction of its own before all others, on the writer thread, and installs the store's
+    /// failover state machine.
     package static func open<Value: Sendable>(
         _ path: String,
         _ opening: Opening,

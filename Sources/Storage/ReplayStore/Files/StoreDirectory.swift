@@ -43,9 +43,9 @@ package final class StoreDirectory: Sendable {
 
     /// Locks the directory, and refuses file systems where locks or mapped memory are not reliable.
     ///
-    /// `data`: The name of the data file; a new LOCK file gets the same owner. `allowsNetwork`: Whether to accept a
-    /// network file system, as for a copy that will not be modified. `warn`: Called with a message about a file system
-    /// that is accepted but may cause problems.
+    /// `data`: The name of the data file; a new LOCK file gets the same owner.
+    /// `allowsNetwork`: Whether to accept a network file system, as for a copy that will not be modified.
+    /// `warn`: Called with a message about a file system that is accepted but may cause problems.
     package static func hold(
         _ path: String,
         data: String = DataFile.name,

@@ -76,7 +76,8 @@ extension QueueLimits {
 extension StoreTransaction.Excess {
     /// What is over the limits before anything is appended, without the limit on age.
     ///
-    /// `rows`: Every region's row. `bytes`: The bytes of a queue that count against its limits.
+    /// `rows`: Every region's row.
+    /// `bytes`: The bytes of a queue that count against its limits.
     init(of region: RegionID, in rows: [RegionID: RegionRow], total: TotalLimits, bytes: (RegionRow) -> UInt64) {
         let limits = rows.mapValues(\.limits)
         func keep(_ most: UInt64?, _ total: UInt64?, _ value: (RegionRow) -> UInt64) -> UInt64? {

@@ -59,8 +59,8 @@ package enum JournalRecords {
 
     /// Reads the changes of all undamaged records, for the recovery of a store.
     ///
-    /// `note`: The data file's row about its journal; nil if the row is lost. `commit`: The number of the data file's
-    /// last commit. It determines which records are needed, if the row is lost.
+    /// `note`: The data file's row about its journal; nil if the row is lost.
+    /// `commit`: The number of the data file's last commit. It determines which records are needed, if the row is lost.
     ///
     /// - Returns: The changes, in order, and a description of each part that could not be read.
     package static func salvage(

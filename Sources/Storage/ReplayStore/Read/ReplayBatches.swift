@@ -186,8 +186,8 @@ extension ReplayStore {
 
     /// The batches of a region's queue.
     ///
-    /// `entriesMax`: The maximum number of entries in a batch, at least 1. `bytesMax`: The maximum number of raw bytes
-    /// in a batch; a larger entry is a batch of its own.
+    /// `entriesMax`: The maximum number of entries in a batch, at least 1.
+    /// `bytesMax`: The maximum number of raw bytes in a batch; a larger entry is a batch of its own.
     package func batches(
         for region: RegionID,
         entriesMax: Int,

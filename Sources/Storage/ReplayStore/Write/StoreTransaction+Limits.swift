@@ -9,7 +9,7 @@ extension StoreTransaction {
     struct Excess {
         /// The maximum number of entries that can stay.
         var entriesAtMost: UInt64?
-        /// An upper bound on the bytes that can stay.
+        /// The maximum number of bytes that can stay.
         var storedAtMost: UInt64?
         /// Entries that were appended before this time cannot stay.
         var before: Timestamp?
