@@ -31,6 +31,8 @@ CHANGED: list[tuple[str, str]] = [
     ("bytesMax, force.", "bytesMax, force, add, remove."),
     ("'lease' and 'append'.", "'lease', 'append', 'wal-start' and 'wal-append'."),
     ("See the guide 'Run on etcd'.", "GET /openapi.json lists the routes."),
+    # Advice names a region with --region.
+    ("holdfast region fail s us --if-epoch", "holdfast region fail s --region us --if-epoch"),
     # The advice for a full queue is a sentence.
     (
         "queued: replay and acknowledge.",

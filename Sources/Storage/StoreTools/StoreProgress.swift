@@ -16,12 +16,19 @@ package enum StoreProgress {
     /// `total` is nil if it is unknown.
     package typealias Observer = @Sendable (_ pass: Pass, _ done: UInt64, _ total: UInt64?) -> Void
 
-    // Not a task-local value: with optimisation, Swift 6.3 crashes when it binds one that has a function type.
-    private static let observer = Lock<Observer?>(nil)
+    /// Hides the function type from generic code.
+    ///
+    /// Swift would otherwise wrap the stored closure in one more thunk at each access through the lock. A task-local value
+    /// is no alternative, because Swift 6.3 miscompiles one that has a function type.
+    private struct Registration {
+        var observer: Observer?
+    }
 
-    package static func observe(_ new: @escaping Observer) { observer.withLock { $0 = new } }
+    private static let registration = Lock(Registration())
+
+    package static func observe(_ observer: @escaping Observer) { registration.withLock { $0.observer = observer } }
 
     package static func note(_ pass: Pass, _ done: UInt64, of total: UInt64? = nil) {
-        observer.withLock { $0 }?(pass, done, total)
+        registration.withLock { $0 }.observer?(pass, done, total)
     }
 }

@@ -22,42 +22,89 @@ struct FrequentItems {
         var error: UInt64
     }
 
+    /// An item without references, so that counting a new string allocates nothing.
+    private struct Counter {
+        var hash: UInt64
+        /// Where ``FrequentItems/names`` has the first bytes of the string.
+        var name: Range<Int>
+        var isTruncated: Bool
+        var tally: Tally
+        var error: UInt64
+    }
+
     private static let nameBytesMax = 256
 
     private let capacity: Int
-    /// The items by their hash; two strings with the same 64 bits count as one.
-    private var items: [UInt64: Item] = [:]
+    private var counters: [Counter] = []
+    private var names: [UInt8] = []
+    /// A hash table with linear probing: indices of `counters`, or -1.
+    ///
+    /// Two strings with the same 64-bit hash count as one.
+    private var slots: [Int32]
+    /// Random, so that no set of keys makes the probe sequences long in every run.
+    private let multiplier = UInt64.random(in: .min ... .max) | 1
     /// No forgotten item has occurred more often than this.
     private(set) var error: UInt64 = 0
 
-    init(capacity: Int = 32_768) { self.capacity = capacity }
+    init(capacity: Int = 32_768) {
+        self.capacity = capacity
+        slots = Array(repeating: -1, count: 2 * capacity)
+    }
 
     mutating func add(_ name: Span<UInt8>, size: Int) {
         let hash = XXH3.hash64(name)
-        if let index = items.index(forKey: hash) { return items.values[index].tally.add(size) }
-        if items.count == capacity { forgetRarest() }
-        let kept = name.extracting(first: Self.nameBytesMax).array
-        items[hash] = Item(
-            name: kept,
-            isTruncated: kept.count < name.count,
-            tally: Tally(entries: 1, bytes: UInt64(size)),
-            error: error
+        let index = Int(slots[slot(of: hash)])
+        if index >= 0 { return counters[index].tally.add(size) }
+        if counters.count == capacity { forgetRarest() }
+        let start = names.count
+        for offset in 0..<min(name.count, Self.nameBytesMax) { names.append(name[offset]) }
+        insert(
+            Counter(
+                hash: hash,
+                name: start..<names.count,
+                isTruncated: name.count > Self.nameBytesMax,
+                tally: Tally(entries: 1, bytes: UInt64(size)),
+                error: error
+            )
         )
     }
 
+    /// The slot that has `hash`, or else the free slot where it belongs.
+    private func slot(of hash: UInt64) -> Int {
+        var slot = Int((hash &* multiplier).multipliedFullWidth(by: UInt64(slots.count)).high)
+        while slots[slot] >= 0, counters[Int(slots[slot])].hash != hash { slot = (slot + 1) % slots.count }
+        return slot
+    }
+
+    private mutating func insert(_ counter: Counter) {
+        let free = slot(of: counter.hash)
+        slots[free] = Int32(counters.count)
+        counters.append(counter)
+    }
+
     private mutating func forgetRarest() {
-        error = items.values.map { $0.tally.entries + $0.error }.sorted()[capacity / 2]
-        items = items.filter { $0.value.tally.entries + $0.value.error > error }
-        items.reserveCapacity(capacity)
+        let (oldCounters, oldNames) = (counters, names)
+        error = counters.map { $0.tally.entries + $0.error }.sorted()[capacity / 2]
+        counters.removeAll(keepingCapacity: true)
+        names.removeAll(keepingCapacity: true)
+        slots = Array(repeating: -1, count: slots.count)
+        for var counter in oldCounters where counter.tally.entries + counter.error > error {
+            let start = names.count
+            names += oldNames[counter.name]
+            counter.name = start..<names.count
+            insert(counter)
+        }
     }
 
     /// The most frequent items, in descending order.
     func top(_ count: Int) -> [Item] {
-        let sorted = items.values.sorted {
+        let sorted = counters.sorted {
             $0.tally == $1.tally
-                ? $0.name.lexicographicallyPrecedes($1.name)
+                ? names[$0.name].lexicographicallyPrecedes(names[$1.name])
                 : ($0.tally.entries, $0.tally.bytes) > ($1.tally.entries, $1.tally.bytes)
         }
-        return Array(sorted.prefix(count))
+        return sorted.prefix(count).map {
+            Item(name: Array(names[$0.name]), isTruncated: $0.isTruncated, tally: $0.tally, error: $0.error)
+        }
     }
 }
