@@ -138,8 +138,8 @@ import Testing
         try await controller.append([Noise.write(4, 20)], to: region)
 
         // A reader that a writer has overtaken in this way gets the state before the large write.
-        let tail = try JournalRecords.tail(try #require(note), in: path, besideWriter: true).tail
-        #expect(tail.transaction == last)
+        let memtable = try JournalRecords.memtable(try #require(note), in: path, besideWriter: true).memtable
+        #expect(memtable.transaction == last)
 
         let copy = deployment.directory.appending("copy")
         try copyCrashed(path, to: copy)
