@@ -48,7 +48,9 @@ import Testing
     @Test("many scattered entries take several transactions, and every copy of the store has the same gaps")
     func copies() throws {
         let store = try ToolStore()
-        let lines = (1...1200).map { ToolStore.lines($0...$0).replacing(":\"k", with: $0 % 2 == 0 ? ":\"even" : ":\"k") }
+        let lines = (1...1200).map {
+            ToolStore.lines($0...$0).replacing(":\"k", with: $0 % 2 == 0 ? ":\"even" : ":\"k")
+        }
         try store.run("append", "--region", "eu", input: lines.joined())
         #expect(
             try store.rows("park", "--region", "eu", "--key-prefix", "even", "--yes").first?["parked"] as? Int == 600

@@ -60,7 +60,10 @@ import Testing
         let limited = try Tool.run(arguments, program: "/bin/sh")
         let waiting = try receiver.store.statistics("eu")["entries"] as? Int ?? 0
         #expect(limited.status == 1 && waiting > 0, "\(limited.errorOutput)")
-        #expect(limited.errorOutput.contains("holdfast: Replay to eu waits for the store and will retry: "), "\(limited.errorOutput)")
+        #expect(
+            limited.errorOutput.contains("holdfast: Replay to eu waits for the store and will retry: "),
+            "\(limited.errorOutput)"
+        )
         #expect(
             limited.errorOutput.contains("could not acknowledge will be sent again. Region eu has received"),
             "\(limited.errorOutput)"

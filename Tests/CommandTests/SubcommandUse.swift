@@ -54,7 +54,11 @@ struct SubcommandUse: Sendable {
         ].map { SubcommandUse(command: $0 + noWait, kind: .reads, needsClosed: true) }
         + [
             SubcommandUse(command: "doctor STORE", kind: .reads, needsRoom: true),
-            SubcommandUse(command: "simulate", kind: .reads, input: #"{"do":"configure","local":"us","regions":["us"]}"#),
+            SubcommandUse(
+                command: "simulate",
+                kind: .reads,
+                input: #"{"do":"configure","local":"us","regions":["us"]}"#
+            ),
         ]
 
     /// Without this option, a verb waits for the process that has the store open.
