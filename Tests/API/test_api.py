@@ -86,6 +86,7 @@ class LocalTest(ProgramTest):
         for path, methods in node.get("/openapi.json").json["paths"].items():
             names = [parameter["name"] for parameter in methods.get("post", {}).get("parameters", [])]
             query = "".join(f"&{name}={value}" for name, value in (required | {"all": "true"}).items() if name in names)
+            query += "&position=2" if path == "/remove" else ""
             body = writes([3]) if path == "/append" else "{}"
             if "epoch" in names:
                 self.assert_refused(node, "POST", f"{path}?epoch=1{query}", 409, "staleEpoch", body)
