@@ -7,7 +7,7 @@ import TextFormats
 final class QueueReader {
     /// The entries of a block, damage, or a gap.
     enum Block {
-        case entries([QueueEntry])
+        case entries(QueueEntries)
         case damaged(position: UInt64, reason: String)
         /// No block has these positions; ``gaps(at:)`` gives the reasons.
         case gap(ClosedRange<UInt64>)
@@ -75,7 +75,7 @@ final class QueueReader {
                 if let next, position > next, try !body(.gap(next...(position - 1))) { return }
                 let block = read(position, stored, from: told)
                 if case .entries(let entries) = block {
-                    next = max(next ?? position, entries.last.map { $0.position + 1 } ?? position)
+                    next = max(next ?? position, entries.isEmpty ? position : entries.lastPosition + 1)
                 } else {
                     next = nil
                 }
@@ -101,7 +101,7 @@ final class QueueReader {
                 for (position, stored) in try takeLast(of: &left).reversed() {
                     let block = read(position, stored, before: told)
                     if case .entries(let entries) = block {
-                        let behind = max(range.lowerBound, (entries.last?.position ?? position) + 1)
+                        let behind = max(range.lowerBound, (entries.isEmpty ? position : entries.lastPosition) + 1)
                         if behind < told, try !body(.gap(behind...(told - 1))) { return }
                     }
                     // The end of a damaged block is unknown.
@@ -203,8 +203,11 @@ final class QueueReader {
         before end: UInt64 = .max
     ) -> Block {
         do throws(FormatError) {
-            let entries = try stored.get().entries(reader.codec)
-            return .entries(entries.filter { $0.position >= first && $0.position < end })
+            let block = try stored.get()
+            let start = max(first, block.header.firstPosition)
+            var entries = QueueEntries()
+            _ = entries.append(try block.columns(reader.codec), of: block.header, from: start)
+            return .entries(entries.prefix(end > start ? Int(clamping: end - start) : 0))
         } catch {
             return .damaged(position: position, reason: error.description)
         }

@@ -53,9 +53,11 @@ struct QueueScan {
             case .gap(let positions):
                 damage.note(queue.region, missing: try queue.gaps(at: positions).missing(in: positions))
             case .entries(let entries):
-                for entry in reversed ? entries.reversed() : entries
-                where range.contains(entry.position) && selection.matches(entry.position, entry.enqueuedAt, entry.write)
-                {
+                for offset in 0..<entries.count {
+                    let entry = entries[reversed ? entries.endIndex - 1 - offset : entries.startIndex + offset]
+                    guard range.contains(entry.position),
+                        selection.matches(entry.position, entry.enqueuedAt, entry.write)
+                    else { continue }
                     guard try body(entry) else { return false }
                 }
                 done += UInt64(entries.count)

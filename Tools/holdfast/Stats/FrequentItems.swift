@@ -32,15 +32,22 @@ struct FrequentItems {
         var error: UInt64
     }
 
+    /// A slot repeats half of the hash, so that a probe seldom has to load a counter, which is a cache miss.
+    private struct Slot {
+        var tag: UInt32 = 0
+        /// An index of ``FrequentItems/counters``, or -1 if the slot is free.
+        var index: Int32 = -1
+    }
+
     private static let nameBytesMax = 256
 
     private let capacity: Int
     private var counters: [Counter] = []
     private var names: [UInt8] = []
-    /// A hash table with linear probing: indices of `counters`, or -1.
+    /// A hash table with linear probing.
     ///
     /// Two strings with the same 64-bit hash count as one.
-    private var slots: [Int32]
+    private var slots: [Slot]
     /// Random, so that no set of keys makes the probe sequences long in every run.
     private let multiplier = UInt64.random(in: .min ... .max) | 1
     /// No forgotten item has occurred more often than this.
@@ -48,12 +55,12 @@ struct FrequentItems {
 
     init(capacity: Int = 32_768) {
         self.capacity = capacity
-        slots = Array(repeating: -1, count: 2 * capacity)
+        slots = Array(repeating: Slot(), count: 2 * capacity)
     }
 
     mutating func add(_ name: Span<UInt8>, size: Int) {
         let hash = XXH3.hash64(name)
-        let index = Int(slots[slot(of: hash)])
+        let index = Int(slots[slot(of: hash)].index)
         if index >= 0 { return counters[index].tally.add(size) }
         if counters.count == capacity { forgetRarest() }
         let start = names.count
@@ -72,13 +79,16 @@ struct FrequentItems {
     /// The slot that has `hash`, or else the free slot where it belongs.
     private func slot(of hash: UInt64) -> Int {
         var slot = Int((hash &* multiplier).multipliedFullWidth(by: UInt64(slots.count)).high)
-        while slots[slot] >= 0, counters[Int(slots[slot])].hash != hash { slot = (slot + 1) % slots.count }
+        let tag = UInt32(truncatingIfNeeded: hash)
+        while slots[slot].index >= 0, slots[slot].tag != tag || counters[Int(slots[slot].index)].hash != hash {
+            slot = slot + 1 < slots.count ? slot + 1 : 0
+        }
         return slot
     }
 
     private mutating func insert(_ counter: Counter) {
         let free = slot(of: counter.hash)
-        slots[free] = Int32(counters.count)
+        slots[free] = Slot(tag: UInt32(truncatingIfNeeded: counter.hash), index: Int32(counters.count))
         counters.append(counter)
     }
 
@@ -87,7 +97,7 @@ struct FrequentItems {
         error = counters.map { $0.tally.entries + $0.error }.sorted()[capacity / 2]
         counters.removeAll(keepingCapacity: true)
         names.removeAll(keepingCapacity: true)
-        slots = Array(repeating: -1, count: slots.count)
+        slots = Array(repeating: Slot(), count: slots.count)
         for var counter in oldCounters where counter.tally.entries + counter.error > error {
             let start = names.count
             names += oldNames[counter.name]
