@@ -49,7 +49,7 @@ extension Method where Request == WireDefragmentRequest, Reply == WireDefragment
 }
 
 extension Method where Request == WireMemberListRequest, Reply == WireMemberListResponse {
-    static var listMembers: Self { Self("Cluster", "FieldList") }
+    static var listMembers: Self { Self("Cluster", "MemberList") }
 }
 
 extension Method where Request == WireAuthenticateRequest, Reply == WireAuthenticateResponse {
