@@ -42,6 +42,7 @@ class ToolByURLTest(ProgramTest):
                 *[store if word == "s" else word for word in shlex.split(command)], "--format", "jsonl", stdin=lines
             )
             text = re.sub(rf"'?{re.escape(store)}(/replica/store-\d+)?'?", "STORE", outcome.stdout + outcome.stderr)
+            text = re.sub(r"\d{4}-\d\d-\d\dT[\d:]{8}Z", "TIME", text)
             results.append((step, outcome.returncode, parsed(re.sub(r'"by":"[^"]*"', '"by":""', text))))
         return results
 
