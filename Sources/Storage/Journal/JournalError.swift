@@ -58,7 +58,7 @@ extension JournalError: CustomStringConvertible {
         case .tooLong(let size, let most): "a record of \(size) bytes is longer than \(most) bytes"
         case .full: "all files are in use"
         case .failed(let error): "a write has failed: \(error)"
-        case .exists(let path): "the file '\(path)' exists already"
+        case .exists(let path): "the file '\(path)' already exists"
         case .missing(let path): "the file '\(path)' is missing"
         case .foreign(let path, _): "the file '\(path)' belongs to another journal"
         case .wrongSize(let path, let size, let expected):
@@ -129,7 +129,7 @@ extension JournalLoss: CustomStringConvertible {
             let records =
                 last > damage.number
                 ? "records \(damage.number) to \(last) are damaged" : "record \(damage.number) is damaged"
-            return "\(records), from byte \(damage.offset) of '\(damage.path)' on"
+            return "\(records), starting at byte \(damage.offset) of '\(damage.path)'"
         }
     }
 }

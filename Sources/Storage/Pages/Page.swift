@@ -37,7 +37,7 @@ package struct Page: Sendable {
         let own = span.little64(at: 0)
         let page = number ?? own
         func refuse(_ what: String) -> PageError { PageError(what, page: page) }
-        guard own == page else { throw refuse("it has the number of page \(own)") }
+        guard own == page else { throw refuse("its header has the page number \(own)") }
         let flags = span.little16(at: 10)
         guard flags == PageKind.leaf.rawValue || flags == PageKind.branch.rawValue else {
             throw refuse("its flags \(flags) are not those of a branch or leaf page")

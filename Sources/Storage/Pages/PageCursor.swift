@@ -45,7 +45,7 @@ package struct PageCursor {
         self.lastPage = lastPage
         self.isByNumber = isByNumber
         guard !tree.isEmptyByHalf else {
-            throw PageError("a tree without pages has the counts of \(tree.depth) levels and \(tree.entries) pairs")
+            throw PageError("a tree has no pages, but claims \(tree.depth) levels and \(tree.entries) rows")
         }
         guard !tree.isEmpty else { return }
         guard tree.depth >= 1, tree.depth <= Self.depthMax else {
@@ -89,7 +89,7 @@ package struct PageCursor {
                 guard !steps.isEmpty else {
                     guard pairs == nil || pairs == tree.entries else {
                         throw PageError(
-                            "a tree has \(pairs ?? 0) pairs, but should have \(tree.entries)",
+                            "a tree has \(pairs ?? 0) rows, but should have \(tree.entries)",
                             page: tree.root
                         )
                     }

@@ -125,13 +125,13 @@ package final class PageFile: Sendable {
 
     /// Reads `count` pages from `number` on; fewer at the end of the file.
     package func bytes(of number: UInt64, count: Int = 1) throws(PageError) -> [UInt8] {
-        guard number < 1 << 47 else { throw PageError("the file cannot have such a page", page: number) }
+        guard number < 1 << 47 else { throw PageError("the page number is out of range", page: number) }
         return try read(count * pageSize, at: Int64(number) * Int64(pageSize))
     }
 
     /// Reads the header of a page: its number, its flags, and the number of pages of its value.
     func header(of number: UInt64) throws(PageError) -> (number: UInt64, flags: UInt16, pages: UInt32) {
-        guard number < 1 << 47 else { throw PageError("the file cannot have such a page", page: number) }
+        guard number < 1 << 47 else { throw PageError("the page number is out of range", page: number) }
         let bytes = try read(Page.headerSize, at: Int64(number) * Int64(pageSize))
         let span = bytes.span
         guard span.count == Page.headerSize else { throw PageError("the file ends before this page", page: number) }
@@ -142,7 +142,7 @@ package final class PageFile: Sendable {
     func leafCount(_ number: UInt64) throws(PageError) -> UInt64 {
         let header = try header(of: number)
         guard header.number == number, header.flags == PageKind.leaf.rawValue else {
-            throw PageError("it has the number of page \(header.number), and the flags \(header.flags)", page: number)
+            throw PageError("its header has page number \(header.number) and flags \(header.flags)", page: number)
         }
         let (lower, upper) = (Int(header.pages & 0xFFFF), Int(header.pages >> 16))
         guard lower > Page.headerSize, lower & 1 == 0, upper & 1 == 0, lower <= upper, upper < pageSize else {
@@ -161,7 +161,7 @@ package final class PageFile: Sendable {
         switch value {
         case .inline(let range): return page.bytes(range)
         case .overflow(let first, let size): return try overflow(first, size: size, lastPage: lastPage)
-        case .tree: throw PageError("a pair is the record of a table", page: page.number)
+        case .tree: throw PageError("a row holds a table record, not a value", page: page.number)
         }
     }
 
@@ -174,7 +174,7 @@ package final class PageFile: Sendable {
     package func overflow(_ number: UInt64, size: Int, lastPage: UInt64) throws(PageError) -> [UInt8] {
         let pages = Self.overflowPages(size, pageSize: pageSize)
         guard number >= 2, number <= lastPage, UInt64(pages) <= lastPage - number + 1 else {
-            throw PageError("a value of \(size) bytes from there on is outside the file", page: number)
+            throw PageError("a value of \(size) bytes that starts here extends outside the file", page: number)
         }
         let bytes = try bytes(of: number, count: pages)
         guard bytes.count >= Page.headerSize + size else {
@@ -191,7 +191,7 @@ package final class PageFile: Sendable {
     /// Throws for an impossible number of pages for a large value: too few for the value, or more than the file has.
     static func checkPages(_ pages: UInt64, of number: UInt64, needed: UInt64, lastPage: UInt64) throws(PageError) {
         guard pages >= needed, pages <= lastPage - number + 1 else {
-            throw PageError("it has a count of \(pages) pages for its value, which needs \(needed)", page: number)
+            throw PageError("it claims \(pages) pages for a value that needs \(needed)", page: number)
         }
     }
 

@@ -133,8 +133,8 @@ package struct PageWalk: Sendable {
             newest != meta.transaction
         {
             let message =
-                "the meta page has transaction \(meta.transaction), but the free list \(newest): a page was only "
-                + "partly written"
+                "the meta page has transaction \(meta.transaction), but the free list ends with transaction \(newest): "
+                + "a page was only partly written"
             note("torn", message, name, page: UInt64(meta.slot))
         }
         for row in rows {
@@ -204,7 +204,7 @@ package struct PageWalk: Sendable {
             isWhole = false
             return note(
                 "depth",
-                "the tree has no pages, but counts of \(tree.depth) levels and \(tree.entries) pairs",
+                "the tree has no pages, but claims \(tree.depth) levels and \(tree.entries) rows",
                 name
             )
         }
@@ -272,7 +272,7 @@ package struct PageWalk: Sendable {
         if !isDamaged, counted != tree {
             let message =
                 "it has \(counted.branchPages) branch pages, \(counted.leafPages) leaf pages, \(counted.overflowPages) "
-                + "pages of large values and \(counted.entries) pairs, but its record counts \(tree.branchPages), "
+                + "overflow pages and \(counted.entries) rows, but its record counts \(tree.branchPages), "
                 + "\(tree.leafPages), \(tree.overflowPages) and \(tree.entries)"
             note("counts", message, name)
         }
@@ -293,7 +293,7 @@ package struct PageWalk: Sendable {
     ) throws(PageError) -> UInt64 {
         let pages = UInt64(PageFile.overflowPages(size, pageSize: file.pageSize))
         guard first >= 2, first < reached.end, pages <= reached.end - first else {
-            note("value", "a value of \(size) bytes from page \(first) on is outside the file", table, page: leaf)
+            note("value", "a value of \(size) bytes at page \(first) extends outside the file", table, page: leaf)
             return pages
         }
         // Only the first page has the actual number of pages, which can be more than the value needs.

@@ -168,15 +168,15 @@ extension BlockHeader {
         frameLength = Int(try reader.number(UInt32.self, "frame length"))
         (dictionary, skipped) = (nil, nil)
         guard (1...FrameContent.entriesMax).contains(frameEntries) else {
-            throw FormatError("a block of \(frameEntries) entries")
+            throw FormatError("a block has an invalid count of \(frameEntries) entries")
         }
         dictionary = flags & 4 == 0 ? nil : try reader.number(UInt32.self, "dictionary")
-        guard dictionary != 0 else { throw FormatError("a block of dictionary 0") }
+        guard dictionary != 0 else { throw FormatError("a block has the invalid dictionary number 0") }
         if flags & 2 != 0 {
             skipped = try Bitmap.unpack(try reader.array(Bitmap.size(frameEntries), "skipped"), count: frameEntries)
         }
         guard entries > 0, firstPosition > 0, firstPosition <= UInt64.max - UInt64(frameEntries) else {
-            throw FormatError("a block of \(entries) entries at position \(firstPosition)")
+            throw FormatError("a block cannot have \(entries) entries at position \(firstPosition)")
         }
         guard frameLength == reader.remaining else { throw FormatError("the frame length is wrong") }
         guard (1...FrameContent.bytesMax).contains(contentLength), isCompressed || contentLength == frameLength else {

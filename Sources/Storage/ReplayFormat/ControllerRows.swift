@@ -137,19 +137,19 @@ package enum ControllerRows {
 
 extension ByteReader {
     package mutating func closingKind() throws(FormatError) -> Closing.Kind {
-        switch try byte("kind of closing") {
+        switch try byte("pending failover kind") {
         case 0: .handover(to: try region("successor"))
         case 1: .failover(to: nil, force: false)
         case 2: .failover(to: try region("successor"), force: false)
         case 3: .failover(to: try region("successor"), force: true)
         case 4: .automaticFailover
-        case let kind: throw FormatError("the kind \(kind) of a closing is unknown")
+        case let kind: throw FormatError("pending failover kind \(kind) is unknown")
         }
     }
 
     package mutating func closingStage() throws(FormatError) -> Closing.Stage {
         guard let stage = Closing.Stage(rawValue: try byte("stage")) else {
-            throw FormatError("the stage of a closing is unknown")
+            throw FormatError("the stage of a pending failover is unknown")
         }
         return stage
     }

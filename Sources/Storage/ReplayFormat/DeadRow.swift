@@ -71,7 +71,7 @@ package struct DeadRow: Sendable, Hashable {
         attempts = try reader.number(UInt32.self, "attempts")
         parkedAt = Timestamp(milliseconds: try reader.signed("parked at"))
         let reasonLength = Int(try reader.number(UInt16.self, "reason length"))
-        guard reasonLength <= Self.reasonMax else { throw FormatError("a reason of \(reasonLength) bytes") }
+        guard reasonLength <= Self.reasonMax else { throw FormatError("a \(reasonLength)-byte reason is too long") }
         let reason = try reader.array(reasonLength, "reason")
         self.reason = String(decoding: reason, as: UTF8.self)
         let content = try reader.array(reader.remaining, "entry")

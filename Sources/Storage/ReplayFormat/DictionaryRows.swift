@@ -23,9 +23,9 @@ package enum DictionaryRow {
         let number = try reader.number(UInt32.self, "dictionary")
         let copy = try reader.byte("copy")
         try reader.end("the key of a dictionary")
-        guard number > 0, copy < copies else { throw FormatError("copy \(copy) of dictionary \(number)") }
+        guard number > 0, copy < copies else { throw FormatError("copy \(copy) of dictionary \(number) is invalid") }
         guard (8...bytesMax).contains(fields.count) else {
-            throw FormatError("a dictionary of \(fields.count) bytes")
+            throw FormatError("a dictionary has an invalid size of \(fields.count) bytes")
         }
         return (number, copy, fields)
     }

@@ -44,7 +44,7 @@ package enum EventRow {
         let fields = try Fields(&reader)
         try reader.end("an event")
         func replaced() throws(FormatError) -> RegionID {
-            guard let region = fields.replaced.first else { throw FormatError("an event that replaces no region") }
+            guard let region = fields.replaced.first else { throw FormatError("an event lacks the replaced region") }
             return region
         }
         let kind: FailoverEvent.Kind

@@ -37,7 +37,7 @@ package enum FrameContent {
     static func read(_ content: Span<UInt8>) throws(FormatError) -> FrameColumns {
         var reader = ByteReader(content)
         let count = try reader.length("entry count", limit: entriesMax)
-        guard count > 0 else { throw FormatError("a frame without entries") }
+        guard count > 0 else { throw FormatError("a frame has no entries") }
         guard content.count <= bytesMax else { throw FormatError("a frame of \(content.count) bytes is too long") }
         var columns = FrameColumns(count: count)
         try readOrigins(&reader, &columns)
@@ -63,11 +63,11 @@ package enum FrameContent {
     private static func readOrigins(_ reader: inout ByteReader, _ columns: inout FrameColumns) throws(FormatError) {
         let distinct = try reader.length("origin count", limit: columns.count)
         for _ in 0..<distinct { columns.origins.append(try reader.region("origin")) }
-        guard distinct > 0 else { throw FormatError("a frame without an origin") }
+        guard distinct > 0 else { throw FormatError("a frame has no origin") }
         guard distinct > 1 else { return }
         columns.originIndices = try reader.array(columns.count, "origin indices")
         for origin in columns.originIndices where Int(origin) >= distinct {
-            throw FormatError("origin index \(origin) of \(distinct)")
+            throw FormatError("origin index \(origin) is out of range for \(distinct) origins")
         }
     }
 
@@ -91,7 +91,7 @@ package enum FrameContent {
                 all.append(value)
             }
             return FrameColumns.Numbers(all: all)
-        default: throw FormatError("\(field) have mode \(mode)")
+        default: throw FormatError("\(field) have the unknown mode \(mode)")
         }
     }
 
@@ -105,7 +105,7 @@ package enum FrameContent {
         case 0: return []
         case 1: return Array(repeating: true, count: count)
         case 2: return try Bitmap.unpack(try reader.array(Bitmap.size(count), field), count: count)
-        case let mode: throw FormatError("\(field) have mode \(mode)")
+        case let mode: throw FormatError("\(field) have the unknown mode \(mode)")
         }
     }
 
@@ -155,7 +155,7 @@ extension ByteReader {
     package mutating func region(_ field: StaticString) throws(FormatError) -> RegionID {
         let length = Int(try byte(field))
         guard let region = RegionID(utf8: try array(length, field)) else {
-            throw FormatError("\(field) is no region name")
+            throw FormatError("\(field) is not a valid region name")
         }
         return region
     }

@@ -117,7 +117,7 @@ package struct RegionRow: Sendable, Hashable {
 
     /// Verifies and decodes a stored pair.
     package static func read(_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) -> (RegionID, RegionRow) {
-        guard let region = RegionID(utf8: key) else { throw FormatError("the key is no region name") }
+        guard let region = RegionID(utf8: key) else { throw FormatError("the key is not a valid region name") }
         let fields = try Row.open(value, key: key, in: .regions)
         return (region, try RegionRow(decoding: fields.span))
     }
@@ -156,7 +156,9 @@ package struct RegionRow: Sendable, Hashable {
             throw FormatError("overflow policy \(overflow) is unknown")
         }
         let reasonLength = Int(try reader.number(UInt16.self, "reason length"))
-        guard reasonLength <= Self.pauseReasonMax else { throw FormatError("a reason of \(reasonLength) bytes") }
+        guard reasonLength <= Self.pauseReasonMax else {
+            throw FormatError("a pause reason of \(reasonLength) bytes is too long")
+        }
         let reason = try reader.array(reasonLength, "pause reason")
         try reader.end("a region row")
         needsResync = flags & Flag.needsResync != 0

@@ -62,11 +62,11 @@ package struct RowChange: Sendable, Hashable {
         let transaction = try reader.number(UInt64.self, "transaction")
         while reader.remaining > 0 {
             guard let kind = Kind(rawValue: try reader.byte("kind")) else {
-                throw FormatError("a change of the journal is of no known kind")
+                throw FormatError("a change in the journal has an unknown kind")
             }
             let name = try reader.array(Int(try reader.byte("table")), "table")
             guard let table = Table(name: String(decoding: name, as: UTF8.self)) else {
-                throw FormatError("a change of the journal is of the table '\(String(decoding: name, as: UTF8.self))'")
+                throw FormatError("a journal change names the unknown table '\(String(decoding: name, as: UTF8.self))'")
             }
             let key = try reader.array(Int(try reader.number(UInt16.self, "key")), "key")
             let value = try reader.array(Int(try reader.number(UInt32.self, "value")), "value")

@@ -39,7 +39,7 @@ package enum RowRules {
         guard row.number > 0 else { throw FormatError("the queue has the number 0") }
         guard row.limits.sharePercent ?? 0 <= 100 else { throw FormatError("its share is more than 100 %") }
         guard row.isPaused || row.pausedUntil == nil && reason.isEmpty else {
-            throw FormatError("it has the end or the reason of a pause, and is not paused")
+            throw FormatError("it is not paused, but has a pause deadline or reason")
         }
     }
 
@@ -106,7 +106,7 @@ package enum RowRules {
             default: false
             }
         guard (event.region == nil) == isOfAll else {
-            throw FormatError(isOfAll ? "an event of all regions names one" : "an event of a region names none")
+            throw FormatError(isOfAll ? "a global event names a region" : "a regional event names no region")
         }
         guard key != Key.number(0) else { throw FormatError("an event has the number 0") }
     }
@@ -115,7 +115,7 @@ package enum RowRules {
         guard let row = try? DeadRow(decoding: fields.span) else { return }
         guard key != Key.number(0) else { throw FormatError("a dead letter has the position 0") }
         guard row.cause != .key || row.attempts == 0 else {
-            throw FormatError("it was parked for its key, and has \(row.attempts) attempts")
+            throw FormatError("it was parked because of its key, but has \(row.attempts) attempts")
         }
         let begin = DeadRow.reasonOffset
         let end = begin + (Int(fields[begin - 2]) << 8 | Int(fields[begin - 1]))
@@ -160,7 +160,7 @@ package enum RowRules {
     /// Throws if the bytes are not UTF-8; the last character may be incomplete.
     private static func text(_ bytes: ArraySlice<UInt8>, _ what: String) throws(FormatError) {
         let isText = (0...3).contains { cut in String(validating: bytes.dropLast(cut), as: UTF8.self) != nil }
-        guard isText else { throw FormatError("\(what) is no UTF-8") }
+        guard isText else { throw FormatError("\(what) is not valid UTF-8") }
     }
 }
 

@@ -126,7 +126,7 @@ package enum Key {
 
     /// The number that ``number(_:)`` wrote.
     package static func number(from key: Span<UInt8>) throws(FormatError) -> UInt64 {
-        guard key.count == 8 else { throw FormatError("a key of \(key.count) bytes is no number") }
+        guard key.count == 8 else { throw FormatError("a key of \(key.count) bytes is not a number") }
         return key.bigEndian(at: 0)
     }
 

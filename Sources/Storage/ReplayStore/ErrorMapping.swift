@@ -90,7 +90,7 @@ extension HoldfastError {
         if error.isMapFull {
             self.init(
                 code: .full,
-                message: "The store's address space is used up. Replay and acknowledge, then run 'holdfast compact'."
+                message: "The store's memory map is full. Deliver the queued writes, then run 'holdfast compact'."
             )
             field = "map"
         } else if error == .noAddressSpace {
@@ -105,7 +105,8 @@ extension HoldfastError {
         } else if error.isDatabasesFull {
             self.init(
                 code: .full,
-                message: "Too many regions were added to this store and removed. Close it, and run 'holdfast compact'."
+                message: "The store has no LMDB table left, because too many regions were added and removed. Close "
+                    + "it, and run 'holdfast compact'."
             )
             field = "tables"
         } else if error.isPanic {
@@ -126,9 +127,8 @@ extension HoldfastError {
             self.init(
                 code: .damaged,
                 message:
-                    "The data file is not what LMDB wrote. Keep a copy of the directory. "
-                    + "'holdfast check STORE --level deep' names the damaged page, and "
-                    + "'holdfast recover STORE --to NEW' copies all readable data to a new store."
+                    "The data file is damaged. Keep a copy of the directory. 'holdfast check STORE --level deep' names "
+                    + "the damaged page, and 'holdfast recover STORE --to NEW' copies all readable data to a new store."
             )
             reason = .pages
         } else {
@@ -175,7 +175,7 @@ extension HoldfastError {
         default:
             self.init(
                 code: .ioFailed,
-                message: "The system refused a read or a write. Look at the disk, then try again."
+                message: "A read or write failed. Check the disk and the kernel log ('dmesg'), then try again."
             )
         }
         systemCall = error.description
@@ -188,7 +188,7 @@ extension HoldfastError {
         } else {
             self.init(
                 code: .damaged,
-                text: "The data file is not what LMDB wrote: \(error). "
+                text: "The data file is damaged: \(error). "
                     + "\("Stop, keep a copy of the directory, and run 'holdfast check --level deep'.", as: .advice)"
             )
             reason = .pages

@@ -244,8 +244,8 @@ package final class ReplayStore: Sendable {
             throw HoldfastError(
                 code: .forkedChild,
                 message:
-                    "The store was opened by process \(processID); this is \(System.processID), a fork of it. Open "
-                    + "stores after forking, in one process only."
+                    "The store was opened by process \(processID), and its forked child \(System.processID) cannot use "
+                    + "it. Open stores after forking, in one process only."
             ).at(path)
         }
     }

@@ -43,8 +43,8 @@ package struct OpenFiles: Sendable {
                 code: .notFound,
                 message:
                     "The \(what) is not at '\(directory)' any more: its directory was removed, renamed or replaced "
-                    + "while it was open. Nothing was changed. Close the \(what). If the directory was renamed, "
-                    + "everything \(kept) is in it: put it back, or open it where it is now."
+                    + "while it was open. Nothing was changed. Close the \(what). If the directory was renamed, it "
+                    + "still contains everything that was \(kept): rename it back, or open it at its new path."
             ).because(.movedStore)
         }
         guard lockHasLeft else { return nil }
@@ -53,7 +53,8 @@ package struct OpenFiles: Sendable {
             message:
                 "The LOCK file in '\(directory)' was removed or replaced while the \(what) was open, so another "
                 + "process may have it open too. Nothing was changed. Close the \(what), and open it again when no "
-                + "other process has it open. Never remove a LOCK file: it blocks nobody while no process holds it."
+                + "other process has it open. Never remove a LOCK file: the lock is released automatically when its "
+                + "process exits."
         )
     }
 
@@ -63,8 +64,8 @@ package struct OpenFiles: Sendable {
         HoldfastError(
             code: .inUse,
             message:
-                "Another process has changed the \(words.what) while this one had it open, so its LOCK file was "
-                + "removed or replaced. Find that process and stop it. Never remove a LOCK file."
+                "Another process has changed the \(words.what) while this one had it open, which means that the LOCK "
+                + "file was removed or replaced. Find that process and stop it. Never remove a LOCK file."
         )
     }
 }

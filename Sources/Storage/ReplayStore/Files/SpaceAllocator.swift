@@ -108,7 +108,7 @@ final class SpaceAllocator {
             // On a full disk the reserve was converted into preallocated space in the data file, so release that first.
             _ = giveBackAhead(used)
             guard takeReserve(reserveWanted) || takeReserve(reserveWanted / 2) else {
-                return .none(full("the free space is only enough for acknowledgements"))
+                return .none(full("the remaining space is reserved for acknowledgements"))
             }
         }
         guard used + wanted > reservedEnd else { return .reserved }
@@ -157,10 +157,10 @@ final class SpaceAllocator {
             return nil
         }
         let isCut = error.status == EIO && used + Self.aheadMin > System.fileSizeMax
-        if error.status == EFBIG || isCut { return fileSize("Nothing of the call is on the disk.") }
+        if error.status == EFBIG || isCut { return fileSize("Nothing of the call was committed.") }
         let isPartial = error.status == EIO && ((try? FileSystem.freeBytes(at: place.path)) ?? .max) < Self.aheadMin
         guard Self.outOfSpace.contains(error.status) || isPartial else { return nil }
-        return full("free pages inside the file are too scattered")
+        return full("the free pages in the data file are too fragmented")
     }
 
     /// Releases the data file's preallocated space, and keeps the reserve.
@@ -254,7 +254,8 @@ final class SpaceAllocator {
             nil,
             limit: "disk",
             "The disk is full: \(why). \(ErrorText.nothingQueued). Free space on the disk, or deliver the queued "
-                + "writes and then compact the store: \(reserveBytesMin >> 10) KiB are kept for their acknowledgements."
+                + "writes and then compact the store. \(reserveBytesMin >> 10) KiB are reserved so that "
+                + "acknowledgements can still be written."
         )
     }
 
@@ -271,16 +272,16 @@ final class SpaceAllocator {
     /// The error if the data file would exceed the limit on the size of files, or the address space; otherwise nil.
     private func beyondLimits(_ needed: Int64, _ wanted: Int64) -> HoldfastError? {
         if needed > System.fileSizeMax {
-            return fileSize("\(ErrorText.nothingQueued).", " or replay, acknowledge and compact.")
+            return fileSize("\(ErrorText.nothingQueued).", " or deliver the queued writes and compact the store.")
         }
         // Count a quarter of the free pages: some cannot be used yet, and large blocks need consecutive pages.
         guard needed > Int64(environment.mapSizeBytes), freeInside() / 4 < needed - used else { return nil }
         return .full(
             nil,
             limit: "map",
-            "The store's address space of \(environment.mapSizeBytes) bytes is used up. "
-                + "\(ErrorText.nothingQueued). Replay and acknowledge, or reopen the store, which enlarges its memory "
-                + "map as far as 'mapSizeBytes' and the process's limit on address space ('ulimit -v') allow."
+            "The store's memory map of \(environment.mapSizeBytes) bytes is full. \(ErrorText.nothingQueued). Deliver "
+                + "the queued writes, or reopen the store, which enlarges the map as far as 'mapSizeBytes' and the "
+                + "process's limit on address space ('ulimit -v') allow."
         )
     }
 

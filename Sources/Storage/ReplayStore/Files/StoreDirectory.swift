@@ -57,8 +57,8 @@ package final class StoreDirectory: Sendable {
         case .local: break
         case .program(let name):
             warn(
-                "'\(path)' is on a file system that a program provides (\(name)). Keep a store there only if its disk "
-                    + "belongs to this machine alone: two machines would overwrite each other's changes."
+                "'\(path)' is on a FUSE file system (\(name)). Keep a store there only if its disk belongs to "
+                    + "this machine alone: two machines would overwrite each other's changes."
             )
         case .overlay(let name):
             warn("'\(path)' is on \(name). Move it to a separate volume, so that it survives the container.")
@@ -90,7 +90,7 @@ package final class StoreDirectory: Sendable {
                 throw HoldfastError(
                     code: .inUse,
                     text: "Another process has the store open: its LOCK was last written by \(lastWriter, as: .owner). "
-                        + "Stop that process first. The commands info, queues, records and dump also work while it "
+                        + "Stop that process first. The subcommands info, queues, records and dump also work while it "
                         + "runs."
                 )
             }
@@ -108,7 +108,7 @@ package final class StoreDirectory: Sendable {
 
     private static let alreadyOpen = HoldfastError(
         code: .alreadyOpen,
-        message: "This process has the store open already. Use that controller, or close it first."
+        message: "This process already has the store open. Use that controller, or close it first."
     )
 
     /// Whether the directory ever had a complete store.
@@ -147,9 +147,9 @@ package final class StoreDirectory: Sendable {
             throw HoldfastError(
                 code: isHere ? .alreadyOpen : .inUse,
                 message:
-                    "\(isHere ? "This process" : "Another process") has the data file '\(data)' open by another name, "
-                    + "in another directory: it is one file, and two writers would undo each other. Stop the other "
-                    + "one, and keep the file in one directory only."
+                    "\(isHere ? "This process" : "Another process") has the data file '\(data)' open through a path in "
+                    + "another directory. Two writers would overwrite each other's changes. Stop the other writer, and "
+                    + "keep the file in one directory only."
             ).at(path)
         }
     }

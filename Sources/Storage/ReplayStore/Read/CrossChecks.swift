@@ -15,7 +15,7 @@ extension StoreView {
         if let missing = wanted.first(where: { !found.contains($0) }) { throw Self.missing(missing) }
         guard let extra = regions.first(where: { !named.contains($0) }) else { return }
         throw Self.contradiction(
-            "Region '\(extra)' has a row, and the controller's configuration does not name it",
+            "Region '\(extra)' has a row, but is not in the controller's configuration",
             extra
         )
     }
@@ -33,7 +33,7 @@ extension StoreView {
         let count = try count(.dead(row.number))
         guard UInt64(count) != row.counters.dead else { return }
         throw Self.contradiction(
-            "Region '\(region)' has \(count) dead letters, and its row says that it has \(row.counters.dead)",
+            "Region '\(region)' has \(count) dead letters, but its row counts \(row.counters.dead)",
             region
         )
     }
@@ -55,7 +55,7 @@ extension StoreView {
         guard let last, last &+ 1 != next else { return }
         throw Self.contradiction(
             last &+ 1 < next
-                ? "The controller's rows say that the last event is \(next &- 1), and the history ends with \(last)"
+                ? "The controller's rows say that the last event is \(next &- 1), but the history ends with \(last)"
                 : "The controller's rows say that the next event is \(next), but the history goes up to \(last)"
         )
     }
@@ -75,8 +75,9 @@ extension StoreView {
         HoldfastError(
             code: .damaged,
             message:
-                "\(what): a page hides rows, or has the state of an earlier commit. Nothing was changed. Keep a copy "
-                + "of the directory. 'holdfast recover STORE --to NEW' copies all readable data to a new store.",
+                "\(what): a page of the data file has lost rows, or is left over from an earlier commit. Nothing was "
+                + "changed. Keep a copy of the directory. 'holdfast recover STORE --to NEW' copies all readable data "
+                + "to a new store.",
             region: region
         )
     }

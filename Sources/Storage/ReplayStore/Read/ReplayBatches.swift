@@ -179,7 +179,7 @@ extension ReplayStore {
     private static func replayerActive(_ region: RegionID) -> HoldfastError {
         HoldfastError(
             code: .replayerActive,
-            message: "Another replay has the queue of region '\(region)'. End that replay, or acknowledge its batches.",
+            message: "Another replay is reading the queue of region '\(region)'. End it, or acknowledge its batches.",
             region: region
         )
     }

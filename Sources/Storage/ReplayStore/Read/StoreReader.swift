@@ -169,8 +169,8 @@ package final class StoreReader {
         HoldfastError(
             code: .inUse,
             message:
-                "A process commits to the store so fast that this read could not finish. Try again when it writes less, "
-                + "stop it, or read a copy made by 'holdfast backup'."
+                "A process commits to the store so fast that this read could not finish. Try again when it writes "
+                + "less, stop it, or read a copy made by 'holdfast backup'."
         )
     }
 
@@ -192,7 +192,7 @@ package final class StoreReader {
         throw HoldfastError(
             code: .inUse,
             message:
-                "A process has the data file '\(data)' open by another name, in another directory. Use that directory, "
+                "A process has the data file '\(data)' open through a path in another directory. Use that directory, "
                 + "and keep the file in only one directory."
         )
     }

@@ -105,7 +105,7 @@ package struct StoreView: RowReader, ~Copyable {
         guard source.has(.superblock) else {
             throw HoldfastError(
                 code: .notFound,
-                message: "The data file has no store, because its creation was interrupted. \(DataFile.makeAgain)"
+                message: "The data file contains no store, because its creation was interrupted. \(DataFile.makeAgain)"
             )
         }
         let unfinished = try row(Key.text(Superblock.Name.incomplete.rawValue), .superblock, source)

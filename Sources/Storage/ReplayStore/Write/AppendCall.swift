@@ -140,7 +140,7 @@ package final class AppendCall: Sendable {
     /// Refuses a call that names no region, or one of them twice.
     package static func checkRegions(_ regions: [RegionID]) throws(HoldfastError) {
         guard regions.count != 1, regions.isEmpty || Set(regions).count != regions.count else { return }
-        throw .invalid(field: "regions", "Name at least one region, and none of them twice. Nothing was queued.")
+        throw .invalid(field: "regions", "Specify at least one region, without duplicates. Nothing was queued.")
     }
 
     /// Refuses writes that no queue would accept, before they are compressed or sent.
@@ -287,8 +287,8 @@ struct CheckedWrites: Sendable {
         }
         guard rawBytes * regions <= StoreLimits.fanOutBytesMax else {
             throw .tooLarge(
-                "A call may have at most \(StoreLimits.fanOutBytesMax) bytes, counted for each of its regions; this "
-                    + "one has \(rawBytes) bytes for each of \(regions) regions. Split it.",
+                "A call's size multiplied by its number of regions may be at most \(StoreLimits.fanOutBytesMax) bytes; "
+                    + "this one has \(rawBytes) bytes for each of \(regions) regions. Split it.",
                 index: nil,
                 limit: "fanOutBytesMax"
             )

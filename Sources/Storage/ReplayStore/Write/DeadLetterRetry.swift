@@ -119,7 +119,7 @@ extension StoreTransaction.Settled {
                 if part.isLast { return settled }
             } catch {
                 var error = error
-                if settled > 0 { error.message += " Before that, \(settled) dead letters were handled." }
+                if settled > 0 { error.message += " \(settled) dead letters were processed before this error." }
                 error.count = settled
                 throw error
             }

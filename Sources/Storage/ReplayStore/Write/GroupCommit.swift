@@ -85,7 +85,7 @@ final class GroupCommit: Sendable {
         if wakes { wake.signal() }
     }
 
-    static let closed = HoldfastError(code: .closed, message: "The store has been closed. Open it again to go on.")
+    static let closed = HoldfastError(code: .closed, message: "The store has been closed. Open it again to continue.")
 
     /// Blocks until a batch is ready and returns it; nil once the store is closing and no work is left.
     func take() -> Work? {
@@ -106,9 +106,9 @@ final class GroupCommit: Sendable {
         let advice =
             error.code == .damaged
             ? "because the data file is damaged: \(error.message)"
-            : "because the content of the disk is unknown: \(error.message) Close the store and open it again: "
-                + "everything acknowledged is there. Append again what was not: a write that did arrive is not queued "
-                + "twice, unless the store gave it its identity."
+            : "because its state on disk is unknown: \(error.message) Close the store and open it again. Every call "
+                + "that succeeded is durable. Retry the appends that failed: they are deduplicated, unless the store "
+                + "assigned their identities."
         var poisoned = HoldfastError(code: .poisoned, message: "The store refuses every change, \(advice)")
         poisoned.cause = error.code
         poisoned.systemCall = error.systemCall

@@ -186,7 +186,7 @@ package struct LogFrame: Sendable, Hashable {
             throw FormatError("a frame of \(contentLength) bytes is longer than allowed")
         }
         guard isCompressed else {
-            guard bytes.count == contentLength else { throw FormatError("a frame is not as long as it says") }
+            guard bytes.count == contentLength else { throw FormatError("a frame does not have its declared length") }
             return try FrameEntries(reading: bytes)
         }
         return try FrameEntries(reading: codec.content(of: bytes.span, count: contentLength))

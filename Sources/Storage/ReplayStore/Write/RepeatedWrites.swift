@@ -142,9 +142,9 @@ extension HoldfastError {
             code: .identityBelowFloor,
             text:
                 "\("Write \(index), ", as: .place)sequence \(identity.sequence) of '\(identity.origin)', incarnation "
-                + "\(identity.incarnation), is so old that nobody can know whether the queue of '\(region)' has had "
-                + "it: everything up to sequence \(floor?.sequence ?? 0) of incarnation \(floor?.incarnation ?? 0) is "
-                + "forgotten. \(ErrorText.nothingQueued).",
+                + "\(identity.incarnation), may be a duplicate: the deduplication window of region '\(region)' only "
+                + "covers writes after sequence \(floor?.sequence ?? 0) of incarnation \(floor?.incarnation ?? 0). "
+                + "\(ErrorText.nothingQueued).",
             region: region
         )
         error.index = index
@@ -173,7 +173,7 @@ extension HoldfastError {
             + "\(identity.incarnation), is not the write that is \(other) under this identity for region '\(region)', "
             + "at position \(match.position): its \(differing) \(parts.count > 1 ? "differ" : "differs"). "
             + "\(ErrorText.nothingQueued). Give a different write its own sequence, or a greater incarnation if the "
-            + "sequences started again; \(look) shows the write that waits."
+            + "sequence numbers were reset; \(look) shows the stored write."
         if identity.sequence > 1 << 53 {
             text +=
                 " Programs that keep numbers as floating point, such as jq 1.6 and JavaScript, round sequences that "

@@ -165,7 +165,7 @@ extension StoreCore {
             return true
         } catch {
             options.logger.warning(
-                "The store was closed with changes in its journal: the next opening moves them to the data file",
+                "The store was closed with changes in its journal: they are applied when it is next opened",
                 metadata: ["holdfast.error": "\(error.error)"]
             )
             return false
@@ -287,7 +287,7 @@ extension HoldfastError {
     fileprivate static func unknownCommit(_ error: Self) -> Self {
         var mapped = error
         mapped.code = .ioFailed
-        mapped.message = "A commit failed, so nobody knows whether it is on the disk. " + mapped.message
+        mapped.message = "A commit failed, so it is unknown whether it reached the disk. " + mapped.message
         return mapped
     }
 }

@@ -128,7 +128,7 @@ struct StoreJournal: ~Copyable {
     mutating func makeWhereDue() -> Bool {
         guard id == nil, transactionsLeft == 0 else { return false }
         guard !FileSystem.copiesOnWrite(at: directory) else {
-            logger.notice("The store has no journal on a file system that copies on write: small writes are slower")
+            logger.notice("The store has no journal on a copy-on-write file system: small writes are slower")
             transactionsLeft = nil
             return false
         }
@@ -177,7 +177,7 @@ struct StoreJournal: ~Copyable {
             try Journal.removeFiles(in: directory)
         } catch {
             logger.notice(
-                "The files of an ended journal could not be removed",
+                "The files of a closed journal could not be removed",
                 metadata: ["holdfast.error": "\(error)"]
             )
         }

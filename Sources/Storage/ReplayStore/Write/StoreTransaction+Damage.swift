@@ -24,7 +24,7 @@ extension StoreTransaction {
             code: .needsSnapshot,
             message:
                 "The queue of region '\(queue.region)' is damaged at position \(head). A replica does not skip damaged "
-                + "entries: it has stopped, and takes a snapshot of another member.",
+                + "entries: it has stopped, and needs a snapshot from another member.",
             region: queue.region
         )
         throw failed(error)

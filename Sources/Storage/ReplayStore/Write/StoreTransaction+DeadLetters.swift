@@ -221,7 +221,7 @@ extension StoreTransaction {
             region,
             limit: limit,
             "The queue of region '\(region)' has no room for \(count) dead letters, and its oldest entries are not "
-                + "dropped for them. Wait until the region has received its queue, or raise the limit on \(limit)."
+                + "dropped to make room. Wait until the region has received its queue, or raise the limit on \(limit)."
         )
     }
 }

@@ -76,9 +76,9 @@ extension StoreTransaction {
                 throw .full(
                     region,
                     limit: "age",
-                    "The oldest entry for region '\(region)', position \(queue.row.headPosition), waits longer than "
-                        + "the \(limits.ageMaxMilliseconds ?? 0) ms that its limit allows. \(ErrorText.nothingQueued). "
-                        + "\(Self.makeRoom)"
+                    "The oldest entry for region '\(region)', position \(queue.row.headPosition), has been queued for "
+                        + "longer than the age limit of \(limits.ageMaxMilliseconds ?? 0) ms. "
+                        + "\(ErrorText.nothingQueued). \(Self.makeRoom)"
                 )
             }
             excess.before = cutoff
@@ -92,8 +92,8 @@ extension StoreTransaction {
     private static func tooMuch(_ limit: UInt64, _ entries: UInt64, _ what: String) -> String {
         if limit == 0 { return "Raise \(what), which allows nothing." }
         return entries > 1
-            ? "An empty queue could not take them either. Make smaller calls, or raise \(what)."
-            : "An empty queue could not take them either. Raise \(what), or make the write smaller."
+            ? "The call would not fit even in an empty queue. Split it, or raise \(what)."
+            : "The write would not fit even in an empty queue. Raise \(what), or make the write smaller."
     }
 
     /// The time before which entries are too old; nil if there are none.
@@ -209,8 +209,9 @@ extension StoreTransaction {
                 throw .full(
                     region,
                     limit: "total.\(unit)",
-                    "All queues together may hold \(limit) \(unit). Region '\(region)' may now have \(allowed) of "
-                        + "them, and has \(own); \(need) more do not fit. \(ErrorText.nothingQueued). "
+                    "The total limit for all queues is \(limit) \(unit). Region '\(region)' can currently use "
+                        + "\(allowed) of them and already uses \(own), so \(need) more do not fit. "
+                        + "\(ErrorText.nothingQueued). "
                         + "\(need > most ? Self.tooMuch(most, entries, "the total or the region's share") : otherwise)",
                     neverFits: need > most
                 )

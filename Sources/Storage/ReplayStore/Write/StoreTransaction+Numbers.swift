@@ -70,9 +70,9 @@ extension HoldfastError {
         .full(
             region,
             limit: "sequence",
-            "The store has no number left for a write to region '\(region)', because a write with the highest "
-                + "number of its origin '\(origin)' was appended. \(ErrorText.nothingQueued). Give new writes an "
-                + "identity with another origin.",
+            "The store cannot assign a sequence number to a write for region '\(region)', because origin '\(origin)' "
+                + "has already used the highest possible one. \(ErrorText.nothingQueued). Give new writes an identity "
+                + "with another origin.",
             neverFits: true
         )
     }

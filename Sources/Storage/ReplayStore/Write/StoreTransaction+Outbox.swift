@@ -42,8 +42,9 @@ extension HoldfastError {
         var error = Self(
             code: .identityConflict,
             text: "A new write of region '\(write.origin)' has sequence \(write.sequence) of incarnation "
-                + "\(write.incarnation), which an earlier write had: its database was restored to an older state. "
-                + "\(ErrorText.nothingQueued). The write stays in the outbox until the relay has renumbered it.",
+                + "\(write.incarnation), which an earlier write already used: the region's database was restored to an "
+                + "older state. \(ErrorText.nothingQueued). The write stays in the outbox until the relay has "
+                + "renumbered it.",
             region: write.origin
         )
         (error.field, error.index, error.identity) = (outboxField, index, write.identity)

@@ -77,8 +77,8 @@ extension StoreTransaction {
         guard step.isValid else {
             throw .invalid(
                 field: "positions",
-                "A request can name \(RemovalStep.positionsMax) positions in \(RemovalStep.rangesMax) ascending ranges. "
-                    + "Nothing was removed."
+                "A request can specify at most \(RemovalStep.positionsMax) positions, in at most "
+                    + "\(RemovalStep.rangesMax) ascending ranges. Nothing was removed."
             )
         }
         let queue = try queue(intent.region)

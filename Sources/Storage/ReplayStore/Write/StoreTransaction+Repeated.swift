@@ -196,7 +196,7 @@ extension StoreTransaction {
             code: .needsSnapshot,
             message:
                 "The queue of region '\(queue.region)' is damaged at position \(position), so a repeated write could "
-                + "not be compared with it. This replica has stopped, and takes a snapshot of another member.",
+                + "not be compared with it. This replica has stopped, and needs a snapshot from another member.",
             region: queue.region
         )
         return failed(error)

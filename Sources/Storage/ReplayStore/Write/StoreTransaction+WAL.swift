@@ -73,7 +73,7 @@ extension HoldfastError {
     static var bypassesWAL: Self {
         Self(
             code: .illegalTransition,
-            text: "The store uses write-ahead replication, so it takes writes only from a ReplicatedDatabase. "
+            text: "The store uses write-ahead replication, so it accepts writes only from a ReplicatedDatabase. "
                 + "\(ErrorText.nothingQueued). Stop the programs that use an outbox or append directly."
         )
     }

@@ -47,7 +47,7 @@ extension Checker {
         if floors.isEmpty, noted < row.counters.accepted {
             let message =
                 "Region '\(region)' has accepted \(row.counters.accepted) writes, but only \(noted) identities are "
-                + "recorded. The other writes would be accepted again."
+                + "recorded. Duplicates of the other writes would not be detected."
             let action =
                 "No queued entry is missing. Do not append earlier writes again, or let the receiver detect the "
                 + "duplicates: its store has the identities that it has applied."

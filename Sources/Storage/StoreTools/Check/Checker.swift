@@ -223,13 +223,14 @@ struct Checker {
             note(
                 "lost",
                 .lost,
-                "\(range.row.entries) entries of region '\(region)' left the queue without being received: "
+                "\(range.row.entries) entries of region '\(region)' left the queue without being delivered: "
                     + "\(range.row.reason.name).",
                 region: region,
                 positions: range.first...range.last,
                 severity: .warning,
                 action:
-                    "Copy the data to the region by other means, then run 'holdfast region clear-resync STORE --region \(region)'."
+                    "Copy the data to the region by other means, then run "
+                    + "'holdfast region clear-resync STORE --region \(region)'."
             )
         }
     }

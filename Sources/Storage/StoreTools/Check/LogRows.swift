@@ -43,10 +43,10 @@ struct LogRows {
         }
         var found: [String] = []
         if sum != applied.sum {
-            found.append("The sum over the sessions differs from the one in the row of the last applied entry.")
+            found.append("The checksum of the sessions differs from the one in the row of the last applied entry.")
         }
         if partBytes != applied.stagedBytes {
-            found.append("The staged parts have \(partBytes) bytes, but \(applied.stagedBytes) are counted.")
+            found.append("The staged parts have \(partBytes) bytes, but the counter says \(applied.stagedBytes).")
         }
         if digests.count > Self.digestsMax {
             found.append("\(digests.count) digests are stored; the maximum is \(Self.digestsMax).")
@@ -66,7 +66,7 @@ struct LogRows {
             }
             guard let first = sequences.min(), first < row.respondedBelow else { continue }
             found.append(
-                "The outcome of command \(first) is still stored, but its client has confirmed all below "
+                "The outcome of command \(first) is still stored, but its client has acknowledged all commands below "
                     + "\(row.respondedBelow)."
             )
         }

@@ -64,9 +64,8 @@ enum PageFindings {
             page: page,
             message: (page.map { "Page \($0): " } ?? "") + what + ".",
             action: severity == .warning
-                ? "Nothing is damaged. 'holdfast compact' removes this."
-                : "Do not open the store any more. Keep a copy, and run 'holdfast recover STORE --to NEW', or restore "
-                    + "a backup."
+                ? "Nothing is damaged. 'holdfast compact' reclaims the space."
+                : "Stop using the store. Keep a copy, and run 'holdfast recover STORE --to NEW', or restore a backup."
         )
     }
 }

@@ -143,7 +143,7 @@ struct QueueWalk {
         let first = block.header.firstPosition
         for index in 0..<kept.count where first + UInt64(index) >= row.headPosition {
             if entries == 0, kept.enqueuedAt(index) != row.oldestEnqueuedAt {
-                note("counters", "The oldest entry of region '\(region)' does not have the time in the region's row.")
+                note("counters", "The row of region '\(region)' has the wrong time for its oldest entry.")
             }
             entries += 1
             rawBytes += UInt64(kept.rawBytes(index))

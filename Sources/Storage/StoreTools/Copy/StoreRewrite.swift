@@ -150,7 +150,7 @@ struct StoreRewrite {
             return try body()
         } catch {
             throw .damaged(
-                "A pair of '\(table.name)' is damaged, so the store is not copied: \(error.description). Run "
+                "A row of '\(table.name)' is damaged, so the store was not copied: \(error.description). Run "
                     + "'holdfast check --level full'."
             )
         }
@@ -217,8 +217,8 @@ private struct QueueRewrite {
         for block in group {
             guard block.header.chainBefore == chain.digest else {
                 throw .damaged(
-                    "The digest chain of queue \(row.number) breaks before position \(block.header.firstPosition), so the "
-                        + "store is not copied. Run 'holdfast check --level full'."
+                    "The digest chain of queue \(row.number) breaks before position \(block.header.firstPosition), so "
+                        + "the store was not copied. Run 'holdfast check --level full'."
                 )
             }
             let queued = try StoreRewrite.verified(.queue(row.number)) { () throws(FormatError) in
@@ -235,8 +235,8 @@ private struct QueueRewrite {
         }
         guard !entries.isEmpty else {
             throw .damaged(
-                "Queue \(row.number) has a block without queued entries, so the store is not copied. Run 'holdfast "
-                    + "check --level full'."
+                "Queue \(row.number) has a block without queued entries, so the store was not copied. Run "
+                    + "'holdfast check --level full'."
             )
         }
         let level = rewriting.level ?? Rewriting.mergeLevel

@@ -100,7 +100,7 @@ struct Recovery {
         guard known.count + new.count <= FailoverConfiguration.regionsMax else {
             throw .damaged(
                 "The regions of \(new.count) queues are unknown, and the deployment cannot have that many more "
-                    + "regions. Give them with --queue NUMBER=REGION, or --queue NUMBER=none to discard a queue: "
+                    + "regions. Specify them with --queue NUMBER=REGION, or --queue NUMBER=none to discard a queue: "
                     + "\(new.map(\.rawValue).joined(separator: ", ")). Nothing was written."
             )
         }
@@ -199,8 +199,8 @@ struct Recovery {
                 throw HoldfastError(
                     code: .invalidConfiguration,
                     message:
-                        "Queue \(number) cannot belong to '\(region)': the rows have another region for it, or that "
-                        + "region does not exist. Nothing was written."
+                        "Queue \(number) cannot belong to '\(region)': the store's rows assign it to another region, "
+                        + "or that region does not exist. Nothing was written."
                 )
             }
             numbers[region] = number
