@@ -1,6 +1,6 @@
-/// A database's entry in a meta page: the root of its tree, and counts that only a full walk verifies.
+/// LMDB's record of one database (`MDB_db`): the root of its B-tree, and counts that only a full walk verifies.
 package struct TreeRecord: Sendable, Hashable {
-    /// The root's page; ``none`` for an empty tree.
+    /// The root page; ``none`` for an empty tree.
     package var root: UInt64
     /// The number of levels from the root to the leaves; 0 for an empty tree.
     package var depth: Int
@@ -11,16 +11,17 @@ package struct TreeRecord: Sendable, Hashable {
     package var overflowPages: UInt64 = 0
     package var entries: UInt64 = 0
 
-    /// The page number that stands for no page.
+    /// The sentinel page number for "no page".
     package static var none: UInt64 { .max }
     /// The size of a record in bytes.
     package static var size: Int { 48 }
 
     package var isEmpty: Bool { root == Self.none }
 
-    /// Whether a tree without a root has counts, which means that the record is a mix of two versions.
+    /// Whether the tree has no root but non-zero counts, which means that a torn write mixed two versions of the
+    /// record.
     ///
-    /// LMDB would give such a tree a wrong depth with the next pair.
+    /// LMDB would give such a tree a wrong depth on the next insert.
     var isEmptyByHalf: Bool { isEmpty && (depth, branchPages, leafPages, overflowPages, entries) != (0, 0, 0, 0, 0) }
 }
 
@@ -37,11 +38,11 @@ extension TreeRecord {
     }
 }
 
-/// One of the two meta pages, with the state after a commit.
+/// One of LMDB's two meta pages, which records the state of the file after a commit.
 ///
-/// The layout is that of LMDB 0.9: a page header of 16 bytes, then magic number, version, address, map size, two
-/// records of 48 bytes (the free list and the list of tables), last page and transaction. The first word of the first
-/// record is the page size.
+/// The layout is that of LMDB 0.9: a page header of 16 bytes, then the magic number, version, map address and map size,
+/// two tree records of 48 bytes (the free list and the list of tables), the last page and the transaction number. The
+/// first word of the first record holds the page size.
 package struct Meta: Sendable, Hashable {
     /// The number of the meta page: 0 or 1.
     package var slot: Int

@@ -1,14 +1,15 @@
 extension PageFile {
-    /// Finds the newest commit from the other pages, if writing its meta page was interrupted, and returns a walk over
-    /// it.
+    /// Reconstructs the newest commit after a torn write of its meta page, and returns a walk over it.
     ///
-    /// The commit's other pages were on the disk before its meta page. Each commit except the first frees pages, and
-    /// lists them under its own number. So the leaf of the free list with the greatest number belongs to the newest
-    /// commit. That number must match the newer of the two meta pages; otherwise a page is damaged, or a commit was not
-    /// completed. All pages that the list does not have belong to the commit. They determine the roots, and a walk over
-    /// the whole tree verifies them.
+    /// LMDB syncs a commit's data pages before it writes the meta page, so the commit itself is intact. Every commit
+    /// except the first frees pages, and adds them to the free list under its own transaction number. The free-list
+    /// leaf with the greatest number therefore belongs to the newest commit. That number must match the newer of the
+    /// two meta pages; otherwise a page is damaged, or the commit never completed.
     ///
-    /// - Returns: Nil if the pages do not determine a commit: a meta page is destroyed, other pages are damaged, or the
+    /// Every page that is not in this free list belongs to the commit. The roots of the free list and of the list of
+    /// tables are found among those pages, and a walk over all trees verifies the result.
+    ///
+    /// - Returns: Nil if the commit cannot be reconstructed: a meta page is destroyed, other pages are damaged, or the
     ///   free list or the list of tables has more than two levels.
     /// - Throws: ``PageError`` if the file cannot be read.
     package func rebuiltWalk() throws(PageError) -> PageWalk? {
@@ -28,7 +29,7 @@ extension PageFile {
             lastPage: end - 1,
             transaction: transaction
         )
-        // The counts of the free list and the list of tables are unknown; those of the tables are known.
+        // The reconstructed records of the two lists have no counts, so only the tables' counts must match.
         let walk = try PageWalk(self, meta, .values)
         let isCounted = walk.findings.allSatisfy {
             $0.code != "counts" || PageWalk.lists.contains($0.table)
@@ -36,7 +37,7 @@ extension PageFile {
         return walk.isSound && isCounted ? walk : nil
     }
 
-    /// The leaf pages that can belong to the free list or to the list of tables, and all branch pages, of any commit.
+    /// The candidate pages from all commits: leaves of the free list, leaves of the list of tables, and branch pages.
     private struct Lists {
         struct FreeLeaf {
             var page: UInt64
@@ -67,7 +68,8 @@ extension PageFile {
                     // A damaged page belongs to no list.
                     guard error.system == nil else { throw error }
                 }
-                // A real free list has each page only once per commit. With this many pages, the file is not a store's.
+                // A valid free list names each page at most once per commit. Far more entries than the file has pages
+                // mean that this is not a store, so give up.
                 if freed / 8 > end {
                     freeLeaves = []
                     return
@@ -90,10 +92,10 @@ extension PageFile {
                 ? FreeLeaf(page: page.number, newest: newest, freed: freed) : nil
         }
 
-        /// The newest free list: the number of its commit, its leaf pages, and the pages that it lists.
+        /// Returns the newest free list: its transaction number, its leaf pages, and the pages that it lists as free.
         ///
-        /// A leaf page of an older commit was freed by a later one, which lists it under a greater number. So it is
-        /// already in the set when this loop reaches it.
+        /// Leaves are visited from newest to oldest. An obsolete leaf was freed by a later commit, which listed it
+        /// under a greater number, so it is already in the set when the loop reaches it, and is skipped.
         func freeList(below end: UInt64) -> (transaction: UInt64, (leaves: [FreeLeaf], pages: PageSet))? {
             var (leaves, pages): ([FreeLeaf], PageSet) = ([], PageSet(below: end))
             for leaf in freeLeaves.sorted(by: { $0.newest > $1.newest }) where !pages.contains(leaf.page) {

@@ -6,7 +6,7 @@ package enum PageKind: UInt16, Sendable, Hashable {
     case meta = 8
 }
 
-/// A branch or leaf page that was verified: all its offsets are inside the page, and no node is hidden.
+/// A validated branch or leaf page: all its offsets are within bounds, and its pointers cover every node.
 package struct Page: Sendable {
     package let number: UInt64
     package let isLeaf: Bool
@@ -16,9 +16,9 @@ package struct Page: Sendable {
 
     /// The value of a leaf's node.
     package enum Value: Sendable, Hashable {
-        /// The value is in the page.
+        /// The value is stored inline, at this range of the page.
         case inline(Range<Int>)
-        /// The value is in separate pages from `page` on.
+        /// The value is stored in consecutive overflow pages, starting at `page`.
         case overflow(page: UInt64, size: Int)
         /// The value is the record of a table.
         case tree(TreeRecord)
@@ -82,10 +82,11 @@ package struct Page: Sendable {
         }
     }
 
-    /// Whether `count` nodes, each with one pointer, fill the bytes from `upper` to the page's end.
+    /// Whether the `count` nodes exactly fill the bytes from `upper` to the end of the page, with one pointer to each.
     ///
-    /// LMDB closes the gap when a node is removed, so the nodes never have space between them. This is the only check
-    /// that finds a hidden node, a node with two pointers, or a wrong length. All nodes must be inside the page.
+    /// LMDB compacts a page when it removes a node, so a valid page has no space between its nodes. This is the only
+    /// check that detects a node without a pointer, a node with two pointers, or a wrong length. The caller must have
+    /// checked that all nodes are within the page.
     private static func isFilled(_ span: Span<UInt8>, from upper: Int, by count: Int, isLeaf: Bool) -> Bool {
         // One bit for each offset at which a node can start.
         var named = [UInt64](repeating: 0, count: span.count / 128 + 1)
@@ -128,7 +129,7 @@ package struct Page: Sendable {
     /// A node's key.
     package func key(_ index: Int) -> [UInt8] { Array(bytes[keyRange(index)]) }
 
-    /// Bytes of the page.
+    /// Returns a copy of the page's bytes in `range`.
     package func bytes(_ range: Range<Int>) -> [UInt8] { Array(bytes[range]) }
 
     /// The page to which a branch's node refers.
@@ -196,21 +197,21 @@ package struct Page: Sendable {
         return Self.isBelow(Array(bytes[key]), upper, isByNumber: isByNumber) ? nil : .astray
     }
 
-    /// The range of keys in a page, according to the branch pages above it: from `lower` on, and below `upper`.
+    /// The range of keys that the parent pages allow in a page: `lower` is inclusive, and `upper` is exclusive.
     ///
-    /// Branch pages have no checksum. A wrong key in one makes searches go to the wrong page, and it shows because a
-    /// leaf page next to it has a key outside its bounds.
+    /// Branch pages have no checksum, and a damaged separator key sends searches to the wrong page. Checking the bounds
+    /// detects this, because an adjacent leaf then has a key outside its range.
     struct Bounds {
         var lower: [UInt8]?
         var upper: [UInt8]?
     }
 
-    /// The bounds for the page to which a branch's node refers, if this page has `bounds`.
+    /// Returns the key range of the child at `node`, given this page's own `bounds`.
     func bounds(ofChild node: Int, in bounds: Bounds) -> Bounds {
         Bounds(lower: node == 0 ? bounds.lower : key(node), upper: node + 1 < count ? key(node + 1) : bounds.upper)
     }
 
-    /// The first node from `first` on with a key at or above `key`; ``count`` if no node has one.
+    /// Finds the first node at or after `first` whose key is at least `key`; returns ``count`` if there is none.
     func firstNode(atOrAbove key: [UInt8], from first: Int) -> Int {
         var low = first
         var high = count
@@ -221,7 +222,7 @@ package struct Page: Sendable {
         return low
     }
 
-    /// The node of a branch whose subtree has the place of `key`.
+    /// The node of a branch page whose subtree would contain `key`.
     func branchNode(for key: [UInt8]) -> Int {
         let node = firstNode(atOrAbove: key, from: 1)
         return node < count && self.key(node) == key ? node : node - 1
@@ -234,7 +235,7 @@ package struct Page: Sendable {
         return bytes.span.little64(at: first.lowerBound) < bytes.span.little64(at: second.lowerBound)
     }
 
-    /// Whether a key comes before another one: by its bytes, or as a native integer, as in the free list.
+    /// Whether `first` sorts before `second`, either bytewise or, as in the free list, as native integers.
     static func isBelow(_ first: [UInt8], _ second: [UInt8], isByNumber: Bool) -> Bool {
         guard isByNumber, first.count == 8, second.count == 8 else { return first.lexicographicallyPrecedes(second) }
         return first.span.little64(at: 0) < second.span.little64(at: 0)

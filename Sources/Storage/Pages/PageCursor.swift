@@ -1,8 +1,9 @@
-/// Iterates over the pairs of one tree, in the order of their keys.
+/// Iterates over the key-value pairs of one B-tree in key order.
 ///
-/// The cursor holds the pages from the root to the current leaf page. It verifies the order of the keys, their ranges,
-/// the depth of the tree and, at the end of a complete iteration, the number of pairs. It never visits more pages than
-/// the file has. So a damaged tree makes it throw; it can neither loop forever nor end too early.
+/// The cursor holds the path from the root to the current leaf. As it moves, it verifies the order and bounds of the
+/// keys and the depth of the tree. At the end of a complete iteration it also verifies the number of pairs. It never
+/// visits more pages than the file has. A damaged tree therefore makes it throw, instead of looping forever or ending
+/// early.
 package struct PageCursor {
     private struct Step {
         var page: Page
@@ -20,7 +21,7 @@ package struct PageCursor {
     /// The pages from the root to the current leaf page; empty at the end.
     private var steps: [Step] = []
     private var visited: UInt64 = 0
-    /// The position before the start of the iteration; nil if it started at the first pair.
+    /// The pair just before the starting point; nil if the iteration started at the first pair.
     private var before: (page: Page, node: Int)?
     /// The number of pairs so far; nil if the iteration did not start at the first pair.
     private var pairs: UInt64? = 0
@@ -57,9 +58,10 @@ package struct PageCursor {
         try verifyStart()
     }
 
-    /// Verifies that the start is not on the previous leaf page, if the iteration starts at the first node of a page.
+    /// Verifies that a seek landed on the correct leaf.
     ///
-    /// A wrong key in a branch page could lead to the wrong leaf page.
+    /// A damaged separator key in a branch page could send the seek one leaf too far. So if it landed on the first node
+    /// of a leaf, the previous leaf is read and checked against its bounds as well.
     private mutating func verifyStart() throws(PageError) {
         guard let leaf = steps.last else { return }
         try leaf.page.verify(leaf.bounds, isByNumber: isByNumber)
@@ -126,7 +128,7 @@ package struct PageCursor {
         return try file.value(entry, on: page, lastPage: lastPage)
     }
 
-    /// Descends to the leaf page with the place of `start`, or to the first one if `start` is empty.
+    /// Descends to the leaf that would contain `start`, or to the leftmost leaf if `start` is empty.
     private mutating func descend(to root: UInt64, _ start: [UInt8]) throws(PageError) {
         var number = root
         while true {

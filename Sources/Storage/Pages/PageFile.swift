@@ -3,16 +3,17 @@ package import Platform
 
 /// Reads the data file of an LMDB environment page by page, without LMDB and without mapping it into memory.
 ///
-/// Damage in the file can only make a read throw.
+/// LMDB trusts its file, and can crash on a damaged page. This reader validates what it reads, so damage only makes it
+/// throw.
 package final class PageFile: Sendable {
     package let file: File
     package let pageSize: Int
-    /// Whether bytes that the disk cannot read count as zeros, as a recovery needs it.
+    /// Whether unreadable sectors are returned as zeros, so that a recovery can continue past them.
     private let isSalvaging: Bool
 
-    /// Opens a file, and reads the size of its pages from a meta page.
+    /// Opens a file, and reads its page size from a meta page.
     ///
-    /// `isSalvaging`: Whether bytes that the disk cannot read count as zeros, except in the meta pages.
+    /// `isSalvaging`: Whether unreadable sectors are returned as zeros, except in the meta pages.
     ///
     /// - Throws: ``PageError`` if neither meta page is valid, or the file cannot be read.
     package init(_ file: File, isSalvaging: Bool = false) throws(PageError) {
@@ -72,7 +73,7 @@ package final class PageFile: Sendable {
         }
     }
 
-    /// The least that a disk reads at once.
+    /// The smallest unit that a disk reads, in bytes.
     private static let sectorSize = 512
 
     /// Reads the meta page `slot`, which is 0 or 1.
@@ -98,7 +99,9 @@ package final class PageFile: Sendable {
         return newest
     }
 
-    /// Whether all data read so far belongs to the commit of `meta`, and not to a later one.
+    /// Whether the pages of the commit in `meta` are still intact, so that everything read from them so far is valid.
+    ///
+    /// This holds while at most one later transaction has committed; see ``PageSnapshot``.
     package func isCurrent(_ meta: Meta) throws(PageError) -> Bool {
         let newest = try newestMeta().transaction
         return newest <= meta.transaction || newest - meta.transaction == 1
@@ -123,13 +126,13 @@ package final class PageFile: Sendable {
         }
     }
 
-    /// Reads `count` pages from `number` on; fewer at the end of the file.
+    /// Reads `count` pages starting at `number`; returns fewer bytes if the file ends first.
     package func bytes(of number: UInt64, count: Int = 1) throws(PageError) -> [UInt8] {
         guard number < 1 << 47 else { throw PageError("the page number is out of range", page: number) }
         return try read(count * pageSize, at: Int64(number) * Int64(pageSize))
     }
 
-    /// Reads the header of a page: its number, its flags, and the number of pages of its value.
+    /// Reads the header of a page: its number, its flags and, for an overflow page, the page count.
     func header(of number: UInt64) throws(PageError) -> (number: UInt64, flags: UInt16, pages: UInt32) {
         guard number < 1 << 47 else { throw PageError("the page number is out of range", page: number) }
         let bytes = try read(Page.headerSize, at: Int64(number) * Int64(pageSize))
@@ -165,9 +168,9 @@ package final class PageFile: Sendable {
         }
     }
 
-    /// Reads a value that is in separate pages from `number` on.
+    /// Reads a value from the overflow pages that start at `number`.
     ///
-    /// The first page has the number of pages: at least as many as the value needs, and more if LMDB replaced a longer
+    /// The first page holds the page count. It is at least what the value needs, and more if LMDB overwrote a longer
     /// value in place.
     ///
     /// `lastPage`: The last page of the file.
@@ -188,22 +191,23 @@ package final class PageFile: Sendable {
         return Array(bytes[Page.headerSize..<(Page.headerSize + size)])
     }
 
-    /// Throws for an impossible number of pages for a large value: too few for the value, or more than the file has.
+    /// Throws if an overflow page count is too small for its value, or extends beyond the end of the file.
     static func checkPages(_ pages: UInt64, of number: UInt64, needed: UInt64, lastPage: UInt64) throws(PageError) {
         guard pages >= needed, pages <= lastPage - number + 1 else {
             throw PageError("it claims \(pages) pages for a value that needs \(needed)", page: number)
         }
     }
 
-    /// The number of separate pages for a value of `size` bytes.
+    /// The number of overflow pages that a value of `size` bytes needs.
     static func overflowPages(_ size: Int, pageSize: Int) -> Int { (Page.headerSize - 1 + size) / pageSize + 1 }
 }
 
-/// The tables of a data file as of one commit, read page by page.
+/// The tables of a data file as of one commit, read page by page without a lock.
 ///
-/// A writer may continue meanwhile. LMDB reuses a page of commit S in commit S + 3 at the earliest, which starts after
-/// S + 2 is in a meta page. So the data that was read belongs to S if ``PageFile/isCurrent(_:)`` is still true
-/// afterwards. If it is false, discard the data and any errors, and read again with a new snapshot.
+/// Reads are optimistic, so a writer may keep committing. LMDB reuses a page of commit S in commit S + 3 at the
+/// earliest, and that commit starts only after S + 2 is in a meta page. The data that was read therefore belongs to S
+/// if ``PageFile/isCurrent(_:)`` is still true afterwards. If it is false, discard the data and any errors, and retry
+/// with a new snapshot.
 package struct PageSnapshot: Sendable {
     package let file: PageFile
     package let meta: Meta
@@ -241,7 +245,7 @@ package struct PageSnapshot: Sendable {
         return try PageCursor(file, tree, lastPage: meta.lastPage, from: start)
     }
 
-    /// Returns a cursor after the first pairs of a table, whose keys are `front`.
+    /// Returns a cursor that skips the first pairs of a table, whose keys are `front`.
     package func cursor(_ tree: TreeRecord, behind front: [[UInt8]]) throws(PageError) -> PageCursor {
         var cursor = try cursor(tree, from: front[front.count - 1])
         // With damaged keys, the search can find another pair with the same key, so also compare the key before it.
@@ -259,7 +263,7 @@ package struct PageSnapshot: Sendable {
         return try cursor.value()
     }
 
-    /// The pairs directly before and after the place of `key`, if they exist; the latter can be `key` itself.
+    /// Returns the first pair at or after `key` and the pair before it, in that order, as far as they exist.
     package func neighbours(
         of key: [UInt8],
         in tree: TreeRecord
@@ -280,9 +284,9 @@ package struct PageSnapshot: Sendable {
         return pages
     }
 
-    /// The pages in a row of the free list, which has their number followed by each of them.
+    /// Decodes a row of the free list, which is a count followed by that many page numbers.
     ///
-    /// A row can be longer than that, because LMDB reserves its length before it knows the number.
+    /// A row can have unused space at its end, because LMDB reserves its length before it knows the count.
     static func identifiers(_ row: [UInt8], page: UInt64?) throws(PageError) -> [UInt64] {
         let words = row.count / 8
         let span = row.span

@@ -1,9 +1,9 @@
 package import Platform
 
-/// A pair found in a leaf page, anywhere in the file.
+/// A key-value pair found in a leaf page, anywhere in the file.
 package struct SalvagedPair: Sendable {
     package var key: [UInt8]
-    /// The value, not verified, so it can be damaged.
+    /// The value, which has not been verified and may be damaged.
     package var value: [UInt8]
 
     package init(key: [UInt8], value: [UInt8]) {
@@ -13,10 +13,10 @@ package struct SalvagedPair: Sendable {
 }
 
 extension PageFile {
-    /// Opens a file even if its meta pages are destroyed, and then finds the page size from the numbers in the other
-    /// pages.
+    /// Opens a file for recovery, even if both meta pages are destroyed.
     ///
-    /// Bytes that the disk cannot read count as zeros.
+    /// Without a meta page, the page size is inferred: each page stores its own number, so the size at which the most
+    /// headers match their offsets is chosen. Unreadable sectors are returned as zeros.
     ///
     /// - Throws: ``PageError`` if no page size matches, or the file cannot be read.
     package static func salvaging(_ file: File) throws(PageError) -> PageFile {
@@ -40,11 +40,10 @@ extension PageFile {
         return PageFile(salvaging: file, pageSize: best.size)
     }
 
-    /// Reads all readable pairs of the leaf page at `number`, even if other parts of it are damaged; returns none for
-    /// other pages.
+    /// Reads the readable pairs of the leaf page `number`, even if other parts of the page are damaged.
     ///
-    /// Each node is read separately. A large value is read only if its node gives a size of at most `valueMax` bytes,
-    /// so that a damaged size cannot cause a huge read.
+    /// The result is empty if the page is not a leaf. Each node is decoded independently. An overflow value is read
+    /// only if its size is at most `valueMax` bytes, so that a damaged size cannot cause a huge read.
     ///
     /// `wanted`: The only key to read; nil for all.
     package func pairs(
@@ -76,11 +75,12 @@ extension PageFile {
         return pairs
     }
 
-    /// The offsets of a leaf page's nodes.
+    /// Returns the offsets of a leaf page's nodes.
     ///
-    /// The nodes fill a page from the end of its free space to the end of the page, and each has its length. If they do
-    /// so here, and their number or the pointers match, this gives all nodes, even if the count in the header is too
-    /// small. Otherwise the pointers are used, because the rest of the page can be old data.
+    /// In an intact page, the nodes are contiguous from the end of the free space to the end of the page, so they can
+    /// be enumerated by their lengths. That result is used if it ends exactly at the end of the page, and agrees with
+    /// either the header's count or the pointer array. It finds every node even if the count is too small. Otherwise
+    /// only the pointer array is used, because the rest of the page may hold stale data.
     private func nodes(ofLeaf page: Span<UInt8>) -> [Int] {
         let count = max(0, min(Int(page.little16(at: 12)), pageSize) - Page.headerSize) / 2
         func named(_ count: Int) -> [Int] { (0..<count).map { Int(page.little16(at: Page.headerSize + 2 * $0)) } }

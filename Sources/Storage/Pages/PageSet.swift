@@ -1,9 +1,9 @@
-/// A set of pages of a file, with one bit for each page.
+/// A set of page numbers, stored as a bitmap.
 package struct PageSet: Sendable {
     private var words: [UInt64]
     /// The number of pages in the set.
     package private(set) var count: UInt64 = 0
-    /// The first page number that the set cannot have.
+    /// The exclusive upper bound of the page numbers.
     package let end: UInt64
 
     /// Creates an empty set for the pages below `end`.

@@ -1,11 +1,11 @@
-/// Walks over all pages to which a meta page refers, and continues after damaged ones.
+/// Walks every page that is reachable from a meta page, and collects findings instead of stopping at damage.
 ///
 /// The walk verifies that the trees are complete and in order, that no page is used twice or both free and in use, and
 /// that LMDB's counts are correct.
 package struct PageWalk: Sendable {
     /// One problem.
     package struct Finding: Sendable, Hashable {
-        /// A short name of the problem, for scripts.
+        /// A short, stable identifier of the problem, for scripts.
         package var code: String
         /// Whether the finding is only a warning, without damage.
         package var isWarning = false
@@ -19,12 +19,12 @@ package struct PageWalk: Sendable {
     package enum Depth: Sendable, Comparable {
         /// Everything that LMDB needs to find and free pages.
         ///
-        /// These are the free list, the list of tables, every branch page, and the header of each leaf page. Leaf pages
-        /// are read completely, except in long tables, where only the last one is.
+        /// This covers the free list, the list of tables, every branch page, and the header of each leaf page. Leaf
+        /// pages are read in full, except in long tables, where only the last leaf is.
         case branches
         /// Branch pages, leaf pages and the free list.
         case trees
-        /// Also the first page of each large value, which has the value's number of pages.
+        /// Also the first overflow page of each large value, which holds the value's page count.
         case values
     }
 
@@ -46,7 +46,7 @@ package struct PageWalk: Sendable {
         !findings.contains { $0.table == Self.freeListName || $0.code == "free" }
     }
 
-    /// Whether no problem was found, except wrong counts of a table.
+    /// Whether the walk found no errors other than wrong counts in a tree's record.
     package private(set) var isSound = true
 
     private let file: PageFile
@@ -55,7 +55,7 @@ package struct PageWalk: Sendable {
     private let depth: Depth
     private let isLong: @Sendable (String) -> Bool
 
-    /// The most findings to keep.
+    /// The maximum number of findings to keep.
     private static let findingsMax = 1000
 
     /// Walks over the pages to which `meta` refers.
@@ -101,13 +101,13 @@ package struct PageWalk: Sendable {
         findings.append(Finding(code: code, isWarning: isWarning, page: page, table: table, what: what))
     }
 
-    /// Reports a key in the wrong position, for which LMDB would search elsewhere.
+    /// Reports a misplaced key, which LMDB's search would not find.
     private mutating func note(_ found: Page.Misplacement?, _ node: Int, _ table: String, _ page: Page) {
         guard let found else { return }
         note(page.isLeaf && found == .unordered ? "order" : "astray", found.text(node), table, page: page.number)
     }
 
-    /// Marks a page as used; reports a finding and returns false if that is impossible.
+    /// Marks a page as used; reports a finding and returns false if it is out of range or already marked.
     private mutating func use(_ page: UInt64, _ table: String) -> Bool {
         guard page >= 2, page < reached.end else {
             note("page", "a tree refers to it, but the file does not have it", table, page: page)
@@ -127,8 +127,8 @@ package struct PageWalk: Sendable {
         try walk(name, meta.free, isByNumber: true) { leaf, node in
             rows.append((leaf.key(node), leaf.value(node), leaf))
         }
-        // Every commit after the first one frees pages, and adds them to the free list under its own number, which is
-        // then the last one.
+        // Every commit after the first frees pages, and adds them to the free list under its own transaction number.
+        // The last key must therefore match the meta page.
         if let newest = rows.last.flatMap({ $0.key.count == 8 ? $0.key.span.little64(at: 0) : nil }),
             newest != meta.transaction
         {
@@ -284,7 +284,7 @@ package struct PageWalk: Sendable {
     package static let lists = [freeListName, tableListName]
     static let byNumber: UInt16 = 0x08
 
-    /// Marks the pages of a large value; returns their number.
+    /// Marks the overflow pages of a large value as used, and returns their number.
     private mutating func useValue(
         _ first: UInt64,
         _ size: Int,
@@ -318,7 +318,7 @@ package struct PageWalk: Sendable {
 
     private func readsValues(of table: String) -> Bool { depth == .values || table == Self.freeListName }
 
-    /// Compares the tables with the free list and the last page, because one meta page has all of them.
+    /// Checks the tables' records against the free list and the last page, which detects a torn meta page.
     private mutating func compare(_ tables: [TreeRecord]) {
         for tree in tables where !tree.isEmpty && free.contains(tree.root) {
             note("free", "it is the root of a table, but is in the free list", page: tree.root)

@@ -1,6 +1,6 @@
 private import Platform
 
-/// Reports the progress of a long pass over a store to the process's observer, if it has one.
+/// Reports the progress of a long scan of a store to the process-wide observer, if one is registered.
 package enum StoreProgress {
     /// What a pass counts; one operation can make several passes.
     package enum Pass: String, Sendable {
@@ -13,13 +13,13 @@ package enum StoreProgress {
         case remove = "entries removed"
     }
 
-    /// `total` is nil if it is unknown.
+    /// Receives the progress of a pass; `total` is nil if it is unknown.
     package typealias Observer = @Sendable (_ pass: Pass, _ done: UInt64, _ total: UInt64?) -> Void
 
     /// Hides the function type from generic code.
     ///
-    /// Swift would otherwise wrap the stored closure in one more thunk at each access through the lock. A task-local value
-    /// is no alternative, because Swift 6.3 miscompiles one that has a function type.
+    /// Swift would otherwise wrap the stored closure in one more thunk on each access through the lock. A task-local
+    /// value is not an option, because Swift 6.3 miscompiles one that has a function type.
     private struct Registration {
         var observer: Observer?
     }

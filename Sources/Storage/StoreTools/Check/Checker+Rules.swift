@@ -4,11 +4,12 @@ internal import ReplayFormat
 internal import ReplayStore
 private import Zstd
 
-// The rules of the format that reading a row does not check, and the rules between rows.
+// Checks for the format rules that decoding a row does not enforce, and for consistency between rows.
 
 extension Checker {
-    /// Checks the rows of all tables except the queues and their received identities; the quick level skips long
-    /// tables.
+    /// Checks the format rules of all tables except the queues and their deduplication tables.
+    ///
+    /// The quick level skips the tables that can be large.
     mutating func checkRules(_ view: borrowing StoreView, _ rows: [(RegionID, RegionRow)]) throws(HoldfastError) {
         checkNumbers(view, rows)
         try checkMembers(view, rows.map(\.0))
@@ -110,8 +111,10 @@ extension Checker {
         }
     }
 
-    /// Checks that rows agree with the counters in other rows; above the quick level, other checks count the rows
-    /// themselves.
+    /// Checks that the regions, the history and the dead letters agree with the rows that list or count them.
+    ///
+    /// The history and the dead letters are checked here only at the quick level, because the other levels read them in
+    /// full.
     mutating func checkAgreement(_ view: borrowing StoreView, _ rows: [(RegionID, RegionRow)]) throws(HoldfastError) {
         do throws(HoldfastError) {
             try view.verifyRegions(rows.map(\.0))
@@ -123,7 +126,7 @@ extension Checker {
         for (region, row) in rows {
             do throws(HoldfastError) {
                 try view.verifyDeadLetters(region, row)
-                // Scan the keys, because the scan itself compares their number with the table's count.
+                // A complete scan verifies the number of keys against LMDB's count for the table.
                 try view.scanKeys(.dead(row.number)) { _ in true }
             } catch {
                 try note(error, "dead", .dead(row.number), region)
@@ -133,16 +136,17 @@ extension Checker {
 
     // MARK: The replicated log
 
-    /// Whether a replica uses the store's table `raft`: only then is the store's identity derived from its log.
+    /// Whether the store is a live replica, which is the case if its identity is derived from its replicated log.
     ///
-    /// A load, a restore and a recovery create another identity, and no replica opens such a store.
+    /// A load, a restore or a recovery assigns a new identity. No replica opens such a store, so its table `raft` is
+    /// unused.
     private func isLogs(_ superblock: Superblock) -> Bool {
         guard case .replicated(let cluster) = superblock.mode else { return false }
         let hash = XXH3.hash128((Array("holdfast replica ".utf8) + cluster).span)
         return superblock.store == StoreID(high: hash.high, low: hash.low)
     }
 
-    /// Checks that a replica's rows for its clients match the last applied entry.
+    /// Checks that a replica's client sessions are consistent with the last applied log entry.
     private mutating func checkLog(_ view: borrowing StoreView) throws(HoldfastError) {
         if view.superblock.mode == .local {
             let count = try view.count(.raft)

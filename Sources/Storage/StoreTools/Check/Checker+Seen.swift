@@ -3,7 +3,7 @@ internal import ReplayFormat
 internal import ReplayStore
 
 extension Checker {
-    /// Checks the recorded identities of a queue, and returns them by origin.
+    /// Checks a queue's deduplication table, and returns the recorded identities by origin.
     mutating func checkSeen(_ view: borrowing StoreView, _ region: RegionID, _ row: RegionRow) throws(HoldfastError)
         -> [RegionID: SeenRanges]
     {
@@ -40,9 +40,10 @@ extension Checker {
             let most = "\(StoreLimits.seenRangesMax) and \(StoreLimits.seenIncarnationsMax)"
             note("seen", table, "\(what); the maximum is \(most).", region: region)
         }
-        // A floor means that identities were forgotten on purpose. Otherwise, missing identities are only a warning,
-        // because a store after a recovery that could not find them looks the same. If a damaged page hides rows,
-        // another check reports an error, because the tree then has fewer pairs than its count.
+        // A floor means that old identities were deliberately evicted from the deduplication window. Without one,
+        // missing identities are still only a warning, because a recovery that could not salvage them leaves the same
+        // state. If a damaged page hides rows, another check reports an error, because the tree then has fewer rows
+        // than LMDB's count.
         let noted = seen.values.reduce(0) { $0 &+ $1.count }
         if floors.isEmpty, noted < row.counters.accepted {
             let message =

@@ -3,7 +3,7 @@ internal import ReplayFormat
 internal import ReplayStore
 internal import Zstd
 
-/// One run of a check.
+/// The state of one store check: runs the checks for a level against a snapshot, and collects their findings.
 struct Checker {
     let level: StoreCheck.Level
     let codec: FrameCodec
@@ -41,7 +41,7 @@ struct Checker {
         )
     }
 
-    /// Reports an error about damage as a finding; throws other errors, which end the check.
+    /// Records a `damaged` error as a finding, and rethrows any other error, which aborts the check.
     mutating func note(
         _ error: HoldfastError,
         _ code: String,
@@ -117,7 +117,7 @@ struct Checker {
         }
     }
 
-    /// Checks that lost positions belong to an existing or former queue, and were in use.
+    /// Checks that a lost range belongs to an existing or removed queue, and covers only positions that were assigned.
     private mutating func checkPlace(
         _ place: LostKey,
         _ reason: LostRow.Reason,
@@ -182,7 +182,7 @@ struct Checker {
             isWhole = false
             note("row", .history, "An event: \(error)")
         }
-        // An unreadable number is reported with the controller's rows.
+        // If the event counter is unreadable, the check of the controller's rows reports it.
         guard isWhole, let next, let state = try? view.historyState() else { return }
         if next != state.next {
             note("history", .history, "The last event is \(next &- 1), but should be \(state.next &- 1).")
@@ -314,7 +314,7 @@ struct Checker {
         }
     }
 
-    /// Checks that queues without a region are empty.
+    /// Checks that the tables of queues that no longer belong to a region are empty.
     private mutating func checkNothingExtra(_ view: borrowing StoreView, _ numbers: [UInt32]) throws(HoldfastError) {
         let known = Set(numbers)
         for table in view.tables {
@@ -331,7 +331,7 @@ struct Checker {
 }
 
 extension StoreView {
-    /// Calls `body` with each pair of a table, and `refuse` with the error of each damaged one.
+    /// Calls `body` with each key and value of a table, and `refuse` with the error for each damaged row.
     func read(
         _ table: Table,
         _ body: (_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) -> Void,
@@ -343,7 +343,7 @@ extension StoreView {
         }
     }
 
-    /// Calls `body` with each pair of a table, and throws at the first damaged one.
+    /// Calls `body` with each key and value of a table, and throws at the first damaged row.
     func readAll(
         _ table: Table,
         _ body: (_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) -> Void

@@ -1,7 +1,7 @@
 internal import Bytes
 internal import ReplayFormat
 
-/// The rows of a replica's table `raft`, to check them against each other.
+/// Collects the rows of a replica's table `raft`, and checks that they are consistent with each other.
 struct LogRows {
     private struct Session: Hashable {
         var high: UInt64
@@ -35,7 +35,7 @@ struct LogRows {
         sum = sum &+ RaftRows.hash(key, fields)
     }
 
-    /// The contradictions between the rows, as sentences.
+    /// A message for each inconsistency between the rows.
     var contradictions: [String] {
         guard let applied else {
             let isEmpty = sessions.isEmpty && sequences.isEmpty && digests.isEmpty

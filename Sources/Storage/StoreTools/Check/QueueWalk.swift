@@ -4,7 +4,11 @@ internal import ReplayFormat
 internal import ReplayStore
 internal import Zstd
 
-/// Walks over the blocks of one queue, and recomputes the counters of its row.
+/// Verifies the blocks of one queue in order, and recomputes the counters in its region's row.
+///
+/// Every position between the head and the end of the queue must be in exactly one block, or in a gap that the table
+/// `lost` records. The digest chain must continue from each block to the next. After a gap, it resumes from the gap's
+/// anchor, which is the digest that was recorded for the end of the gap.
 struct QueueWalk {
     /// Positions that a row of the table `lost` lists.
     typealias LostRange = (first: UInt64, last: UInt64, row: LostRow)
@@ -36,8 +40,9 @@ struct QueueWalk {
     /// A damaged block whose end is not known yet: the index of its finding, and its first position.
     private var damaged: (finding: Int, position: UInt64)?
 
-    /// Completes the finding of a damaged block that ends before `end`; returns whether it explains the positions
-    /// missing from `start`.
+    /// Completes the finding for a damaged block, now that the block is known to end before `end`.
+    ///
+    /// Returns whether that block accounts for the positions that are missing from `start` onwards.
     private mutating func closeDamaged(from start: UInt64, before end: UInt64) -> Bool {
         guard let (finding, position) = damaged else { return false }
         damaged = nil
@@ -174,7 +179,7 @@ struct QueueWalk {
         }
     }
 
-    /// The number of lost positions after the head: a recovered queue has gaps.
+    /// The number of positions between the head and the end of the queue that lie in recorded gaps.
     private var lostBehindHead: UInt64 {
         ranges.reduce(into: 0) { sum, range in
             let first = max(range.first, row.headPosition)
@@ -200,8 +205,8 @@ struct QueueWalk {
         }
         // Damage also changes the sums, but was already reported.
         guard isFull, !isDamaged else { return }
-        // If the queue ends with lost positions, the row has the digest after the last existing entry. A removal does
-        // not change the row's digest, which is then that after the last gap.
+        // If the queue ends with lost positions, the row holds the digest after the last remaining entry. An operator's
+        // removal leaves the row's digest unchanged, so in that case it must equal the anchor of the last gap.
         if ranges.contains(where: { $0.first >= end && $0.row.isRemoval }) {
             chain = anchors[row.nextPosition - 1].flatMap { $0 == .zero ? nil : $0 }
         }

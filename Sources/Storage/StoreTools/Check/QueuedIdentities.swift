@@ -2,10 +2,10 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// Finds writes that are queued twice or not recorded as accepted, in memory that does not grow with the queue.
+/// Finds writes that are queued twice or missing from the deduplication table, in bounded memory.
 ///
-/// It keeps runs of consecutive sequences. Beyond a limit it forgets the lowest runs of an origin, as the store itself
-/// does, so a write that repeats one of those is not found.
+/// Sequence numbers are stored as runs of consecutive values. When an origin has too many runs, the lowest ones are
+/// evicted, as in the store's own deduplication window. A duplicate of a write in an evicted run goes undetected.
 struct QueuedIdentities {
     typealias Number = SeenRanges.Number
 
@@ -51,7 +51,7 @@ struct QueuedIdentities {
     private let seen: [RegionID: SeenRanges]
     private var origins: [(name: RegionID, state: Origin)] = []
     private var indices: [RegionID: Int] = [:]
-    /// The index of the last origin, which saves a lookup for most entries.
+    /// The index of the most recently used origin, which saves a dictionary lookup for most entries.
     private var current = 0
 
     /// `seen`: The identities that the queue has recorded, by origin.

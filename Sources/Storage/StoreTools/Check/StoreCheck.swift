@@ -8,12 +8,12 @@ package import ReplayStore
 package enum StoreCheck {
     /// How much to check.
     package enum Level: String, Sendable, CaseIterable {
-        /// The rows of the regions, the controller and the table `lost`, and both ends of each queue.
+        /// Checks the rows of the regions, the controller and the table `lost`, and both ends of each queue.
         case quick
-        /// Every checksum, position, counter, lost entry and chain.
+        /// Verifies every checksum, position, counter, lost range and digest chain.
         case full
-        /// The same as ``full``, and every page of the file: trees are complete and in order, and no page is used
-        /// twice.
+        /// Runs the ``full`` check, and also verifies every page of the file: the B-trees must be complete and ordered,
+        /// and no page may be used twice.
         case deep
     }
 
@@ -27,7 +27,7 @@ package enum StoreCheck {
 
     /// One problem.
     package struct Finding: Sendable, Hashable {
-        /// A short name of the problem, for scripts.
+        /// A short, stable identifier of the problem, for scripts.
         package var code: String
         package var severity: Severity
         package var region: RegionID?
@@ -50,7 +50,7 @@ package enum StoreCheck {
         package var blocks = 0
         package var entries: UInt64 = 0
 
-        /// Whether no finding is an error.
+        /// Whether the check found no errors; warnings do not count.
         package var isClean: Bool { !findings.contains { $0.severity == .error } }
     }
 
@@ -94,7 +94,7 @@ package enum StoreCheck {
         return report
     }
 
-    /// Adds the errors with which a writer refuses the store before it opens the environment.
+    /// Adds the errors that would make a writer reject the store before it opens the LMDB environment.
     ///
     /// If the report already has errors, the data file is not checked again.
     private static func addRefusals(_ path: String, to report: inout Report) throws(HoldfastError) {

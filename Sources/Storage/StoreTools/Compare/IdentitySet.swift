@@ -10,7 +10,7 @@ extension IdentityRange {
         self.init(identity.origin, identity.incarnation, identity.sequence...identity.sequence)
     }
 
-    /// The number of sequences minus one, because the full range has one more than `UInt64` can hold.
+    /// The number of sequences minus one; the count of the full range would overflow `UInt64`.
     package var countLessOne: UInt64 { last - first }
 
     /// Adds `identity` if it directly follows the last one; returns whether it did.
@@ -21,7 +21,7 @@ extension IdentityRange {
         return true
     }
 
-    /// The parts of this range that `others` does not have.
+    /// The parts of this range that are not in `others`.
     func without(_ others: IdentitySet) -> [Self] {
         var parts: [Self] = []
         var next: UInt64? = first
@@ -45,10 +45,10 @@ package struct IdentitySet: Sendable {
     }
 
     private var ranges: [Life: [ClosedRange<UInt64>]] = [:]
-    /// For each origin, the greatest identity that may have been forgotten.
+    /// The floor of each origin: identities up to and including it may have been evicted from the set.
     private var floors: [RegionID: SeenRanges.Number] = [:]
 
-    /// The number of ranges of one incarnation at which they are merged, so that sparse sequences take bounded memory.
+    /// The number of ranges in one incarnation that triggers a merge, which limits the memory for unsorted input.
     private var settleAt = 4 * StoreLimits.seenRangesMax
 
     package init(_ all: some Sequence<IdentityRange> = []) {
@@ -67,12 +67,12 @@ package struct IdentitySet: Sendable {
 
     package func contains(_ identity: WriteIdentity) -> Bool { !overlapping(IdentityRange(identity)).isEmpty }
 
-    /// Whether the set may have forgotten `identity`.
+    /// Whether `identity` is at or below its origin's floor, so that the set cannot say whether it was accepted.
     func mayHaveForgotten(_ identity: WriteIdentity) -> Bool {
         floors[identity.origin].map { SeenRanges.Number(identity) <= $0 } ?? false
     }
 
-    /// The part of `range` that the set cannot have forgotten; nil if there is none.
+    /// The part of `range` above its origin's floor; nil if there is none.
     func aboveFloor(_ range: IdentityRange) -> IdentityRange? {
         guard let floor = floors[range.origin], floor.incarnation >= range.incarnation else { return range }
         guard floor.incarnation == range.incarnation, floor.sequence < range.last else { return nil }
@@ -88,7 +88,7 @@ package struct IdentitySet: Sendable {
         }
     }
 
-    /// Records that all identities of `origin` up to `floor` may have been forgotten.
+    /// Raises the floor of `origin`, to record that identities up to `floor` may have been evicted.
     mutating func forget(through floor: SeenRanges.Number, of origin: RegionID) {
         floors[origin] = max(floors[origin] ?? floor, floor)
     }
@@ -117,7 +117,7 @@ package struct IdentitySet: Sendable {
         return known[low...].prefix { $0.lowerBound <= range.last }
     }
 
-    /// The number of identities; nil where some were forgotten on purpose.
+    /// The number of identities; nil if any origin has a floor, because the number of evicted ones is unknown.
     var count: UInt64? {
         guard floors.isEmpty else { return nil }
         return ranges.values.joined().reduce(0) { $0 &+ ($1.upperBound &- $1.lowerBound &+ 1) }
@@ -167,7 +167,7 @@ extension StoreView {
 }
 
 extension SeenRow {
-    /// Decodes and verifies the floor of an origin from a stored pair; returns nil for a range.
+    /// Decodes and verifies a row that holds an origin's floor; returns nil if the row holds a range.
     static func floor(
         _ key: [UInt8],
         _ value: Span<UInt8>,

@@ -3,7 +3,7 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// One queue of a comparison: an index of its blocks and identities, through which entries are read on demand.
+/// An in-memory index of one queue's blocks and identities, through which a comparison reads entries on demand.
 ///
 /// It needs about 100 bytes of memory per block. The store must not change while the outline exists.
 final class QueueOutline {
@@ -14,9 +14,9 @@ final class QueueOutline {
     private(set) var blocks: [ClosedRange<UInt64>] = []
     private var index = IdentityIndex()
     private let reader: StoreReader
-    /// Neighbouring blocks that were read together, and the index of the first one.
+    /// A read-ahead cache of consecutive blocks, and the index of the first one.
     private var window: (start: Int, blocks: [VerifiedBlock]) = (0, [])
-    /// The block in which the last search found a write, because the next one usually continues there.
+    /// The block in which the last search found a write; the next search starts there, because it usually matches.
     private var hint = 0
 
     /// Reads a region's queue once; returns nil if the store does not have the region.
@@ -52,7 +52,7 @@ final class QueueOutline {
         try decode(try block(number)).filter { $0.position >= row.headPosition }
     }
 
-    /// The hashes of those of `identities` that are queued here; they do not cover the time of queueing.
+    /// Returns the content hash of each of `identities` that is queued here; the hash excludes the enqueue time.
     func hashes(of identities: [WriteIdentity]) throws(HoldfastError) -> [WriteIdentity: UInt64] {
         var open = Set(identities.filter { seen.contains($0) || seen.mayHaveForgotten($0) })
         var hashes: [WriteIdentity: UInt64] = [:]
@@ -75,7 +75,7 @@ final class QueueOutline {
 
     // MARK: The digest chain
 
-    /// The ranges of positions before which the chain's digest is known, in order and not adjacent.
+    /// The positions for which ``chain(before:)`` can compute a digest, as sorted ranges that do not overlap.
     var known: [ClosedRange<UInt64>] {
         let ends = blocks.map { $0.lowerBound...($0.upperBound + 1) } + [row.nextPosition...row.nextPosition]
         return ends.reduce(into: []) { all, range in
@@ -101,7 +101,7 @@ final class QueueOutline {
 
     private func block(_ number: Int) throws(HoldfastError) -> VerifiedBlock {
         if window.blocks.indices.contains(number - window.start) { return window.blocks[number - window.start] }
-        // Start one block earlier, because a search also returns to the block before.
+        // Start one block earlier, because a search may step back to the previous block.
         let start = max(0, number - 1)
         let (queue, position) = (row.number, start == 0 ? 0 : blocks[start].lowerBound)
         let found = try reader.withSnapshot { (view) throws(HoldfastError) in

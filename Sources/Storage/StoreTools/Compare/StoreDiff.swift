@@ -13,7 +13,7 @@ package enum StoreDiff {
         case queued
         /// The writes were accepted and have left the queue in this store, but the other never accepted them.
         case left
-        /// The same identities are queued in both stores with different content; the time of queueing does not count.
+        /// The same identities are queued in both stores, but with different content; enqueue times are ignored.
         case content
         /// Only this store has the region.
         case region
@@ -25,7 +25,7 @@ package enum StoreDiff {
         case never
         /// The store accepted the writes, and they have left the queue.
         case left
-        /// Unknown, because the store has forgotten old identities.
+        /// Unknown, because the identities are older than the store's deduplication window.
         case forgotten
     }
 
@@ -66,9 +66,10 @@ package enum StoreDiff {
         try compare(.second, there, here, same, body)
     }
 
-    /// The last position up to which both have had the same entries.
+    /// Returns the last position up to which both queues received the same entries; nil if none can be established.
     private static func sameThrough(_ first: QueueOutline, _ second: QueueOutline) throws(HoldfastError) -> UInt64? {
-        // The chains agree up to some position, and differ everywhere after it. In a gap, the chain is unknown.
+        // The digest chains agree up to some position and differ everywhere after it, so a binary search finds that
+        // position. The chain is unknown inside a gap, so search each range in which both queues know it.
         let (ours, theirs) = (first.known, second.known)
         var same: UInt64?
         var (index, other) = (0, 0)
@@ -107,7 +108,7 @@ package enum StoreDiff {
             if item.kind == .content || item.positions?.upperBound ?? 0 > comparable { item.positions = nil }
             try body(item)
         }
-        // The queued writes that are recorded here and unknown there.
+        // The queued writes that this store has recorded as accepted, and that the other store never accepted.
         var queued = IdentitySet()
         for (number, positions) in here.blocks.enumerated() {
             StoreProgress.note(
@@ -143,7 +144,9 @@ package enum StoreDiff {
 }
 
 extension StoreDiff.Item {
-    /// Adds an entry if it differs in the same way, and follows in both sequence and position.
+    /// Extends the item by an entry that has the same kind of difference and the next sequence and position.
+    ///
+    /// Returns whether the entry was added.
     fileprivate mutating func extend(_ kind: StoreDiff.Kind, _ other: StoreDiff.Other?, by entry: QueueEntry) -> Bool {
         guard self.kind == kind, self.other == other, let known = positions, known.upperBound + 1 == entry.position,
             range?.extend(by: entry.write.identity) == true
@@ -163,9 +166,9 @@ extension StoreView {
 }
 
 extension StoreDiff {
-    /// The names of other differences, in the numbers of a region or in data that belongs to no region.
+    /// The differences outside the queued entries, either in a region's row or in store-wide data.
     package struct State: Sendable, Hashable {
-        /// Nil for data that belongs to no region.
+        /// The region; nil for store-wide data.
         package var region: RegionID?
         package var names: [String]
     }

@@ -3,11 +3,12 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// A digest of a store's contents, independent of how its blocks are stored.
+/// A digest of a store's logical contents, independent of how its blocks are stored.
 ///
-/// Two stores have the same digest if they received the same calls at the same times. A call without effect does not
-/// change the digest, because the controller's clock is not included. The article "On-disk format" lists the included
-/// data. For queued entries, only the chain's digest is included, so run a full check first.
+/// Two stores have the same digest if they received the same calls at the same times. A call that has no effect does
+/// not change the digest, because the controller's clock is excluded. `Documentation/Format.md` lists what the digest
+/// covers. Queued entries contribute only through the digest chain's value in the region's row, so run a full check
+/// first to verify that the entries match it.
 package struct StoreDigest: Sendable, Hashable {
     /// The digest of one region.
     package struct Region: Sendable, Hashable {
@@ -57,7 +58,7 @@ private enum ItemKind: UInt8 {
     case lost = 6
 }
 
-/// A digest to which items are added one by one.
+/// A running digest: each item is hashed together with the previous digest, so the order of the items matters.
 private struct Sum {
     private(set) var digest = Hash128.zero
 

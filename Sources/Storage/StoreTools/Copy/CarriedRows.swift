@@ -3,10 +3,10 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// Checksums of the rows that a copy of a store has in common with the original, by table.
+/// Per-table checksums of the rows that a copy must preserve, used to verify the copy against its source.
 ///
-/// Blocks and dictionaries are not included, because a copy encodes them again. The chain's digest in the region's row
-/// verifies the entries. The superblock is compared separately.
+/// Blocks and dictionaries are excluded, because a copy may re-encode them. The digest chain's value in the region's
+/// row verifies the entries instead. The superblock is compared separately.
 struct CarriedRows: Sendable, Equatable {
     /// A sum that does not depend on the order of the rows.
     struct Sum: Sendable, Equatable {
@@ -32,9 +32,9 @@ struct CarriedRows: Sendable, Equatable {
         }
     }
 
-    /// Whether a copy has the same rows of a table, byte for byte.
+    /// Whether the rows of a table are copied byte for byte.
     ///
-    /// `queues`: The existing queues. Tables of removed regions are not copied.
+    /// `queues`: The numbers of the existing queues. Tables of removed regions are not copied.
     static func isCarried(_ table: Table, _ queues: Set<UInt32>) -> Bool {
         switch table {
         case .superblock, .regions, .queue, .dictionaries: false

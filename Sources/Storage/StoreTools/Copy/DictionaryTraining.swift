@@ -4,22 +4,23 @@ internal import Zstd
 
 /// Trains a compression dictionary on the queued entries.
 enum DictionaryTraining {
-    /// The largest dictionary: larger ones did not improve compression in measurements.
+    /// The maximum size of a dictionary; larger ones did not improve compression in measurements.
     ///
     /// With its checksum, it fits into one page of 4 KiB, of which LMDB uses 16 bytes itself.
     private static let bytesMax = (4 << 10) - 16 - Row.checksumSize
     /// More samples do not improve the dictionary, and fewer than the minimum do not produce a useful one.
     private static let samplesWanted = 500
     private static let samplesMin = 100
-    /// The most entries in a sample: of 1, 4 and 16, the last one gave the smallest blocks, even for blocks of one
-    /// entry.
+    /// The maximum number of entries in a sample.
+    ///
+    /// Of 1, 4 and 16 entries, 16 gave the smallest blocks, even for blocks of one entry.
     private static let sampleEntriesMax = 16
     /// Larger entries are skipped, because each is a separate block.
     private static let entryBytesMax = FrameContent.bytesTarget
-    /// The most bytes of all samples together.
+    /// The maximum total size of the samples in bytes.
     private static let samplesBytesMax = 16 << 20
 
-    /// Trains a new dictionary; returns nil if the queued entries are too few.
+    /// Trains a new dictionary; returns nil if too few entries are queued.
     static func train(_ view: borrowing StoreView, _ codec: FrameCodec) throws(HoldfastError) -> [UInt8]? {
         let rows = try view.regionRows().map(\.1)
         let entries = rows.reduce(into: UInt64(0)) { $0 &+= $1.entries }
@@ -48,7 +49,7 @@ enum DictionaryTraining {
                     }
                     part = []
                     guard bytes > samplesBytesMax else { continue }
-                    // Keep every second sample, which still covers all parts.
+                    // Halve the samples by keeping every second one, so that they stay evenly distributed.
                     samples = samples.indices.filter { $0 % 2 == 1 }.map { samples[$0] }
                     bytes = samples.reduce(0) { $0 + $1.count }
                     step *= 2

@@ -2,9 +2,9 @@ internal import RegionFailover
 package import ReplayFormat
 internal import ReplayStore
 
-/// The differences between a restored store and its source.
+/// The changes that a restore makes to the store that it copies.
 package struct Restoration: Sendable, Hashable {
-    /// The replicated log whose first replica the new store is.
+    /// The replicated log for which the new store becomes the first replica.
     package struct Log: Sendable, Hashable {
         let cluster: [UInt8]
         let applied: RaftRows.Applied
@@ -13,11 +13,11 @@ package struct Restoration: Sendable, Hashable {
     }
 
     private let identity: StoreID
-    /// The new store's epoch is greater than this one and than the source's; nil keeps the epoch of the source.
+    /// If set, the new store's epoch exceeds both this value and the source's epoch; nil keeps the source's epoch.
     private let epochSeen: UInt64?
     /// Nil for a local store.
     package var log: Log?
-    /// Whether the original may have accepted writes that the source does not have, as with every backup.
+    /// Whether the original store may have accepted writes after the source was copied, as is true of any backup.
     package var mayLackWrites = true
 
     package init(_ identity: StoreID, epochSeen: UInt64?) { (self.identity, self.epochSeen) = (identity, epochSeen) }
@@ -26,7 +26,8 @@ package struct Restoration: Sendable, Hashable {
         (superblock.store, superblock.backedUp) = (identity, nil)
         if let log {
             superblock.mode = .replicated(cluster: log.cluster)
-            // A replica's time is that of its log. But only this row explains entries whose times are out of order.
+            // A replica takes its time from the log, so the clock row is dropped. Keep it only if the clock was set
+            // back, because nothing else explains entries whose times are out of order.
             if superblock.clock?.isSetBack != true { superblock.clock = nil }
         } else if try !view.hasNoDeployment() {
             // A replica that was never configured keeps its mode, because a local store needs a configuration.
@@ -34,7 +35,7 @@ package struct Restoration: Sendable, Hashable {
         }
     }
 
-    /// The rows that the new store has in place of those that were copied to `view`.
+    /// Returns the rows to overwrite in the finished copy, which `view` reads.
     func rows(replacing view: borrowing StoreView) throws(HoldfastError) -> [(
         table: Table, key: [UInt8], fields: [UInt8]
     )] {

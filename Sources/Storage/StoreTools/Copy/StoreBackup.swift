@@ -7,14 +7,14 @@ package import ReplayStore
 package enum StoreBackup {
     /// Copies the store at `source`, which may be in use, into a new directory.
     ///
-    /// The backup has the store's state as of one commit. It is read in one transaction, which keeps LMDB from reusing
-    /// pages, so the store's file can grow meanwhile. On return, the backup has passed a full check, and all its files
-    /// and their directory entries are on the disk. If the process is killed, a partial backup is marked incomplete,
-    /// and cannot be restored.
+    /// The backup is a consistent snapshot of one commit. It is read in a single transaction, which keeps LMDB from
+    /// reusing pages, so the store's file can grow meanwhile. On return, the backup has passed a full check, and all
+    /// its files and their directory entries are synced. If the process is killed, the partial backup is marked
+    /// incomplete and cannot be restored.
     ///
-    /// A backup can be read like a store, but never opened for writing, because it has its store's identity.
+    /// A backup can be read like a store, but never opened for writing, because it has the same identity as its source.
     ///
-    /// `time`: The time that the backup records for its creation.
+    /// `time`: The creation time to record in the backup.
     package static func make(
         of source: String,
         at destination: String,
@@ -25,17 +25,17 @@ package enum StoreBackup {
         return report
     }
 
-    /// Creates a new local store with a new identity from the backup, or the closed store, at `backup`.
+    /// Creates a new local store with a new identity from the backup or closed store at `backup`.
     ///
-    /// The source can be that of a replica.
+    /// The source may belong to a replica. On return, the new store has passed a full check and is durable. The backup
+    /// is not changed.
     ///
-    /// On return, the new store has passed a full check and is on the disk. The backup is not changed.
+    /// Writes that were appended after the backup are missing from it, so every region except the acting primary is
+    /// marked as needing a resynchronisation. Stores that use write-ahead replication are exempt, because each database
+    /// reports its own log position.
     ///
-    /// Nobody knows what was appended after the backup. So every region but the acting primary is marked as needing a
-    /// resynchronisation, unless the store has a write-ahead log.
-    ///
-    /// `epochSeen`: The greatest epoch that any region or receiver has seen; the new store's epoch is then greater. If
-    /// it is nil, the epoch stays that of the backup.
+    /// `epochSeen`: The greatest epoch that any region or receiver has seen. The new store gets a greater one. If this
+    /// is nil, the store keeps the backup's epoch.
     package static func restore(
         _ backup: String,
         to destination: String,

@@ -5,9 +5,10 @@ internal import Platform
 package import ReplayFormat
 package import ReplayStore
 
-/// Writes a complete new data file from blocks and rows; compaction and load use it.
+/// Bulk-loads blocks and rows into a new data file, for compaction, backup, restore, load and recovery.
 ///
-/// Until ``complete()``, the file is marked incomplete, and cannot be opened as a store.
+/// The first transaction marks the file as incomplete, so that it cannot be opened as a store after a crash.
+/// ``finish(_:_:)`` syncs the contents, the caller verifies them, and only then does ``complete()`` remove the mark.
 package final class StoreBuilder {
     private let path: String
     private let file: String
@@ -20,13 +21,13 @@ package final class StoreBuilder {
     private var lastKeys: [Table: [UInt8]] = [:]
     private let mistake: Mistake?
 
-    /// For tests: changes a value before it is written; returns nil to omit the pair.
+    /// A fault-injection hook for tests: it alters a value before it is written, or returns nil to omit the row.
     package typealias Mistake = @Sendable (_ table: Table, _ key: [UInt8], _ value: [UInt8]) -> [UInt8]?
 
-    /// For tests: the mistake that all builders of the task make, to test that the verification finds it.
+    /// The fault that every builder in the current task injects, so that tests can show that verification detects it.
     @TaskLocal package static var mistake: Mistake?
 
-    /// The most bytes in one transaction, because LMDB keeps a transaction's pages in memory.
+    /// The maximum number of bytes per transaction, because LMDB keeps a transaction's dirty pages in memory.
     private static let batchBytesMax = 4 << 20
 
     /// Starts a new store at `path`, or the new file `file` in the directory of a store that the caller has locked.
@@ -87,7 +88,7 @@ package final class StoreBuilder {
         return database
     }
 
-    /// Removes a pair that was added before.
+    /// Deletes a row or block that was added earlier.
     package func delete(_ key: [UInt8], in table: Table) throws(HoldfastError) {
         try flush()
         try transact { (transaction) throws(LMDBError) in
@@ -140,9 +141,9 @@ package final class StoreBuilder {
         )
     }
 
-    /// Adds the superblock, and the changes that are kept longer than the history.
+    /// Adds the superblock and the retained changes, and syncs the file.
     ///
-    /// On return, everything is on the disk, and can be verified before ``complete()``.
+    /// On return, the contents are durable, and can be verified before ``complete()``.
     package func finish(_ superblock: Superblock, _ kept: RetainedChanges) throws(HoldfastError) {
         for table in [Table.superblock, .regions, .controller, .history, .lost, .dictionaries, .raft] {
             try make(table)
@@ -156,8 +157,9 @@ package final class StoreBuilder {
         try sync()
     }
 
-    /// Removes the mark for an incomplete store; on return, the file and its directory entry are on the disk, and the
-    /// store can be opened.
+    /// Removes the mark that flags the store as incomplete.
+    ///
+    /// On return, the file and its directory entry are durable, and the store can be opened.
     package func complete() throws(HoldfastError) {
         try engine { () throws(LMDBError) in try environment.syncEachCommit() }
         let key = Key.text(Superblock.Name.incomplete.rawValue)
@@ -165,8 +167,8 @@ package final class StoreBuilder {
             try transaction.delete(key, in: try self.database(.superblock, transaction))
         }
         FaultPoint.reach(.buildComplete)
-        // Commit again, so that both meta pages of LMDB refer to a complete store. A reader of the replaced file can
-        // cause LMDB to use the older of the two.
+        // Commit again, so that both of LMDB's meta pages refer to a complete store. A process that still reads the
+        // replaced file can cause LMDB to use the older of the two.
         try transact { (transaction) throws(LMDBError) in
             let database = try self.database(.superblock, transaction)
             let format = Key.text(Superblock.Name.format.rawValue)
@@ -191,7 +193,7 @@ package final class StoreBuilder {
     }
 
     private func syncAll() throws(HoldfastError) {
-        // LMDB does not write pages that a transaction allocated and freed, but the file must have the full length.
+        // LMDB does not write pages that a transaction allocated and then freed, so extend the file to cover them.
         let wanted = try engine { () throws(LMDBError) in try environment.usedBytes() }
         try system { () throws(SystemError) in
             let data = try File(self.path + "/" + self.file, O_RDWR)

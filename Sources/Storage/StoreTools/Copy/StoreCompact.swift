@@ -44,7 +44,7 @@ package enum StoreCompact {
         }
     }
 
-    /// Adds the state of the files to an error about a full disk.
+    /// Rewords a disk-full error to say what state the store and the copy are in.
     private static func explained(_ error: HoldfastError, _ path: String) -> HoldfastError {
         error.whereFull(
             path,
@@ -53,13 +53,13 @@ package enum StoreCompact {
         )
     }
 
-    /// Rewrites the store at `path` in its own directory, and replaces the old file with the new one.
+    /// Compacts the store at `path` into a temporary file in its directory, then renames that over the data file.
     ///
-    /// If the process is killed, the store has either the complete old file or the complete new one; the next opening
-    /// removes an incomplete copy.
+    /// The rename is atomic, so after a crash the store has either the complete old file or the complete new one. An
+    /// incomplete copy is removed when the store is next opened.
     ///
-    /// - Throws: ``HoldfastError``, with `inUse` while a process has the store open, or `backup` for a backup, which
-    ///   never changes.
+    /// - Throws: ``HoldfastError``, with `inUse` while a process has the store open, or `backup` for a backup, which is
+    ///   read-only.
     package static func inPlace(
         _ path: String,
         _ rewriting: Rewriting = Rewriting()
@@ -134,10 +134,10 @@ package enum StoreCompact {
         return report
     }
 
-    /// Verifies a new data file that is not complete yet, and compares it with its source.
+    /// Runs a full check on a new data file that is still marked incomplete, and compares it with its source.
     ///
-    /// `superblock`: The expected superblock, except for the mark for an incomplete store.
-    /// `carried`: The expected rows.
+    /// `superblock`: The expected superblock, apart from the incomplete mark.
+    /// `carried`: The expected checksums of the rows.
     static func verify(
         _ path: String,
         _ file: String,

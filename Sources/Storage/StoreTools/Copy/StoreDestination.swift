@@ -2,10 +2,11 @@ private import Glibc
 internal import Platform
 internal import ReplayStore
 
-/// The locked directory of a store that is being written, in which no other process can create or open a store.
+/// Holds the lock on the directory of a store under construction, so that no other process can create or open a store
+/// there.
 ///
-/// Unless the store is completed, its data file, its LOCK file and its directory are removed with this object, if this
-/// object created them. Other files are kept.
+/// If this object is released before the store is complete, it removes the data file, the LOCK file and the directory,
+/// but only those that it created itself.
 final class StoreDestination {
     private let path: String
     private let isNew: Bool
@@ -14,16 +15,16 @@ final class StoreDestination {
 
     /// Creates the directory if necessary, and locks it.
     ///
-    /// An existing directory may contain only a LOCK file, which is left if creating a store failed there before.
+    /// An existing directory may contain only a LOCK file, which an earlier failed attempt can leave behind.
     ///
-    /// - Throws: `alreadyExists` if the directory has other files, and `inUse` if another process creates or has a
-    ///   store there.
+    /// - Throws: `alreadyExists` if the directory contains other files, and `inUse` if another process is creating a
+    ///   store there or has one open.
     init(_ path: String) throws(HoldfastError) {
         self.path = path
         do throws(HoldfastError) {
             try Self.checkOutside(path)
             let isThere = FileSystem.exists(path)
-            // Check this before creating a file in a directory that is in use for something else.
+            // Check before locking, so that no LOCK file is created in a directory that is used for something else.
             if isThere { try Self.checkVacant(path) }
             isNew = isThere ? false : try Self.makeDirectory(path)
         } catch {
@@ -31,7 +32,7 @@ final class StoreDestination {
         }
         do throws(HoldfastError) {
             let held = try StoreDirectory.hold(path, allowsNetwork: true) { _ in }
-            // Check again under the lock, after which no other process can start.
+            // Check again under the lock, because another process may have created files since the first check.
             try Self.checkVacant(path)
             guard !held.hadStore else {
                 throw .alreadyExists(
@@ -114,7 +115,7 @@ final class StoreDestination {
         }
     }
 
-    /// Throws for a path inside the directory of a store, which may have only the store's own files.
+    /// Throws if `path` is inside a store's directory, which must contain only that store's own files.
     private static func checkOutside(_ path: String) throws(HoldfastError) {
         var place = FileSystem.realPath(FileSystem.parent(of: path))
         while true {
@@ -156,10 +157,12 @@ extension HoldfastError {
     static func damaged(_ message: String) -> Self { Self(code: .damaged, message: message) }
     static func alreadyExists(_ message: String) -> Self { Self(code: .alreadyExists, message: message) }
 
-    /// Converts the error to `full` if the disk is full, because LMDB reports a write that failed for lack of space as
-    /// an I/O error.
+    /// Converts the error to `full` if the disk is full.
     ///
-    /// `message`: What happened, and what is on the disk.
+    /// LMDB can report a write that failed for lack of space as an I/O error, so an I/O error with less than 1 MiB free
+    /// also counts.
+    ///
+    /// `message`: The text of the new error, which says what happened and what is on disk.
     func whereFull(_ path: String, _ message: String) -> HoldfastError {
         let free = (try? FileSystem.freeBytes(at: path)) ?? .max
         guard code == .full && field == "disk" || code == .ioFailed && free < 1 << 20 else { return self }

@@ -5,7 +5,7 @@ internal import ReplayFormat
 internal import ReplayStore
 internal import Zstd
 
-/// How a store is rewritten.
+/// The options for rewriting a store.
 package struct Rewriting: Sendable {
     /// What the copy is for, which the superblock records.
     package enum Purpose: Sendable, Hashable {
@@ -30,7 +30,7 @@ package struct Rewriting: Sendable {
     /// Whether the copy has the table `raft` of the source; a restored store does not belong to the source's log.
     var keepsLog: Bool { if case .restored = purpose { false } else { true } }
 
-    /// The default level for merged blocks: higher than for an append, because no caller waits for the result.
+    /// The default zstd level for merged blocks; it is higher than for an append, because latency does not matter here.
     static let mergeLevel = 3
 }
 
@@ -46,7 +46,7 @@ struct StoreRewrite {
     /// The superblock of the copy.
     private func superblock(of view: borrowing StoreView) throws(HoldfastError) -> Superblock {
         var superblock = view.superblock
-        // The copy's data file also has what is in the journal of the source.
+        // The copy's data file includes the changes in the source's journal, so the copy starts without one.
         superblock.journal?.id = nil
         superblock.journal?.transaction = view.lastTransaction
         switch rewriting.purpose {
@@ -57,7 +57,7 @@ struct StoreRewrite {
         return superblock
     }
 
-    /// Copies and verifies every pair; returns the copy's superblock.
+    /// Copies every row and block, verifying each; returns the copy's superblock.
     mutating func copy(
         _ view: borrowing StoreView,
         to builder: StoreBuilder
@@ -72,13 +72,14 @@ struct StoreRewrite {
         let rows = try view.regionRows()
         let known = Set(rows.map(\.1.number))
         var dictionaries = try view.dictionaries()
-        // A dictionary has fragments of the entries on which it was trained, and those may have left since.
+        // A dictionary contains fragments of the entries it was trained on. Those entries may have left the queue
+        // since, and their bytes must not survive a compaction, so the dictionary is replaced.
         let replaces = rewriting.trainsDictionary || rewriting.mergesBlocks && !dictionaries.isEmpty
         let encoder = replaces ? FrameCodec() : codec
         if replaces { dictionaries = [:] }
         if replaces, let trained = try DictionaryTraining.train(view, codec) {
-            // Use a number above all existing ones, including those of unreadable rows.
-            // The copy has no other dictionary, so it can start again at 1 after a key with the highest number.
+            // Use a number above all existing ones, including those of unreadable rows. If it overflows, restart at 1,
+            // which is safe because the copy has no other dictionary.
             let number = max(1, try view.lastDictionary() &+ 1)
             if encoder.add(dictionary: trained, number: number) {
                 dictionaries[number] = trained
@@ -143,7 +144,7 @@ struct StoreRewrite {
         try builder.put(written.encoded(), key: Key.region(region), in: .regions)
     }
 
-    /// Reads a pair for copying; throws if it is damaged.
+    /// Runs `body` to decode a row or block, and converts a format error into a `damaged` error that aborts the copy.
     static func verified<Value>(_ table: Table, _ body: () throws(FormatError) -> Value) throws(HoldfastError) -> Value
     {
         do throws(FormatError) {
@@ -157,15 +158,16 @@ struct StoreRewrite {
     }
 }
 
-/// Copies one queue, and merges neighbouring blocks while they fit into one; no block is split.
+/// Copies one queue, greedily merging adjacent blocks as long as the result fits into one block.
 ///
-/// As a result, no two neighbours could be merged further, and a full block of queued entries is copied byte for byte.
+/// Blocks are never split. Afterwards no two neighbours can be merged further, and a full block of queued entries is
+/// copied byte for byte unless it has to be recompressed.
 private struct QueueRewrite {
     let row: RegionRow
     let rewriting: Rewriting
     let store: StoreID
     let codec: FrameCodec
-    /// Compresses the new blocks; another object than `codec` if the copy does not keep the source's dictionaries.
+    /// Compresses the new blocks; it differs from `codec` if the copy does not keep the source's dictionaries.
     let encoder: FrameCodec
     /// The blocks to merge into one.
     var group: [VerifiedBlock] = []
@@ -195,7 +197,8 @@ private struct QueueRewrite {
     mutating func flush(_ builder: StoreBuilder) throws(HoldfastError) {
         guard !group.isEmpty else { return }
         let first = group[0].header
-        // No bytes of an entry that has left may reach the copy, and a skipped entry can be the duplicate of one.
+        // The bytes of entries that have left the queue must not reach the copy. A skipped entry can be a duplicate of
+        // such an entry, so a block with either kind is re-encoded.
         let hasOthers = first.firstPosition < row.headPosition || first.skipped != nil
         let isEncodedAgain =
             rewriting.level != nil || rewriting.trainsDictionary || first.dictionary != nil && encoder !== codec

@@ -3,7 +3,7 @@ private import Glibc
 internal import Platform
 package import ReplayStore
 
-/// Writes a copy of a store's file as of one commit for another replica, while the store is in use.
+/// File operations for the snapshots that one replica sends to another.
 package enum StoreSnapshot {
     /// The size and checksum of a file.
     package struct Written: Sendable, Hashable {
@@ -13,7 +13,8 @@ package enum StoreSnapshot {
 
     /// Computes the size and checksum of a file.
     ///
-    /// The checksum is the XXH3-128 over the XXH3-128 of each MiB, so that it can be computed piece by piece.
+    /// The file is hashed in chunks of 1 MiB with XXH3-128. The checksum is the XXH3-128 of the concatenated chunk
+    /// hashes, so the file never has to be in memory at once.
     package static func checksum(_ path: String) throws(HoldfastError) -> Written {
         try system { () throws(SystemError) in
             let file = try File(path, O_RDONLY)
@@ -28,7 +29,8 @@ package enum StoreSnapshot {
         }
     }
 
-    /// Gives a synced file that never changes a second name, or copies it if that is on another file system.
+    /// Creates a hard link to a synced, immutable file, or copies the file if linking fails, as it does across file
+    /// systems.
     package static func link(_ from: String, to: String) throws(HoldfastError) {
         if (try? FileSystem.link(from, as: to)) == nil { try copy(from, to: to) }
     }
@@ -53,9 +55,10 @@ package enum StoreSnapshot {
 }
 
 extension ReplayStore {
-    /// Writes the store as of one commit into a new directory, verified and synced, while the store is in use.
+    /// Writes a verified, synced snapshot of the store into a new directory, while the store stays in use.
     ///
-    /// This needs one read transaction, during which the store's file can grow.
+    /// The copy runs in a single read transaction. LMDB cannot reuse pages while that is open, so the data file can
+    /// grow.
     package func writeSnapshot(to directory: String, as purpose: Rewriting.Purpose = .same) async throws(HoldfastError)
     {
         let codec = codec

@@ -15,9 +15,9 @@ package struct DumpHeader: Sendable {
         package var through: UInt64
         /// The chain's digest before the first entry, and before each entry after a lost range.
         package var anchors: [UInt64: Hash128]
-        /// The first block after `through`, where the region's row is older than its queue.
+        /// The position of the first block after `through`; set only if the region's row is older than its queue.
         package var beyond: UInt64?
-        /// The gaps that the rows of the header explain; nil in a header that was read from a dump.
+        /// The gaps that the header's rows account for; nil in a header that was parsed from a dump.
         package var gaps: QueueGaps?
 
         package init(

@@ -5,7 +5,11 @@ package import ReplayFormat
 package import ReplayStore
 private import Zstd
 
-/// Writes a new store from the lines of a dump.
+/// Builds a new store from the entries and rows of a dump or a recovery.
+///
+/// Entries are packed into new blocks, and the digest chain is recomputed. A dump of a live store is not a snapshot:
+/// entries can be acknowledged while it is read. The loader therefore tracks gaps in the positions, and
+/// ``finish(_:leftMeanwhile:)`` discards the entries that the dump's trailer reports as acknowledged.
 package final class StoreLoader {
     private let builder: StoreBuilder
     private let codec = FrameCodec()
@@ -29,7 +33,7 @@ package final class StoreLoader {
         var next: UInt64?
         var first: UInt64?
         var chain = Hash128.zero
-        /// Whether the chain had to start again, because entries left the queue during the dump.
+        /// Whether the digest chain had to be restarted, because entries left the queue during the dump.
         var isRechained = false
         var group: [FrameContent.Entry] = []
         var groupBytes = 0
@@ -38,10 +42,10 @@ package final class StoreLoader {
         var rawBytes: UInt64 = 0
         var storedBytes: UInt64 = 0
         var oldest = Timestamp(milliseconds: 0)
-        /// The keys of the written blocks, and of those whose entries had left the queue by the end of the dump.
+        /// The keys of all blocks written so far; `staleKeys` are those whose entries left the queue during the dump.
         var keys: [UInt64] = []
         var staleKeys: [UInt64] = []
-        /// The gaps in the positions, with the counts before each of them.
+        /// The gaps in the positions, each with the running totals at the point where it starts.
         var gaps: [Gap] = []
 
         struct Gap {
@@ -69,9 +73,9 @@ package final class StoreLoader {
             )
         }
 
-        /// Keeps only the entries after `last`, because all others left the queue during the dump.
+        /// Discards the entries up to `last`, which left the queue during the dump.
         ///
-        /// Returns false if the entry at `last` is in the dump, which contradicts that.
+        /// Returns false if the dump contains the entry at `last`, which contradicts its trailer.
         mutating func leave(through last: UInt64) -> Bool {
             guard let first, let next, first <= last else { return true }
             guard let gap = gaps.first(where: { $0.end > last }) else {
@@ -144,12 +148,12 @@ package final class StoreLoader {
         if entries.isMultiple(of: 64) { StoreProgress.note(.load, entries) }
     }
 
-    /// Sets the chain's digest before the entry of a region at `position`, where the next entries start.
+    /// Sets the anchor for `position`: the digest from which the chain resumes when entries continue there.
     func begin(_ region: RegionID, at position: UInt64, chain: Hash128) {
         queues[region]?.anchors[position] = chain
     }
 
-    /// The totals of a region's entries, after the last one was added.
+    /// Flushes a region's last block and returns its totals; call this after adding the region's last entry.
     func tail(
         of region: RegionID
     ) throws(HoldfastError) -> (entries: UInt64, rawBytes: UInt64, oldest: Timestamp, chain: Hash128) {
@@ -173,7 +177,7 @@ package final class StoreLoader {
         FaultPoint.reach(.loadBlock)
     }
 
-    /// Adds a row from its fields.
+    /// Adds a row, computing the checksum over its fields.
     func put(_ fields: [UInt8], key: [UInt8], in table: Table) throws(HoldfastError) {
         try add(table: table, key: key, value: Row.seal(fields, key: key, in: table))
     }
@@ -205,10 +209,10 @@ package final class StoreLoader {
         FaultPoint.reach(.loadRow)
     }
 
-    /// Completes the new store with a new identity; on return, the store is verified and on the disk.
+    /// Completes the new store with a new identity; on return, the store is verified and durable.
     ///
-    /// `leftMeanwhile`: From the dump's trailer, the regions of which entries were acknowledged during the dump, with
-    /// the last acknowledged position.
+    /// `leftMeanwhile`: The last acknowledged position of each region whose entries were acknowledged during the dump,
+    /// as listed in the dump's trailer.
     package func finish(
         _ path: String,
         leftMeanwhile: [(region: RegionID, last: UInt64)]
@@ -258,7 +262,7 @@ package final class StoreLoader {
         }
         superblock.store = store
         superblock.backedUp = nil
-        // The dump also has what was in the journal of the store.
+        // The dump already includes the changes in the source's journal, so the new store starts without one.
         superblock.journal?.id = nil
         try builder.finish(superblock, kept)
         try StoreCompact.verify(path, DataFile.name, superblock, carried)
@@ -267,8 +271,9 @@ package final class StoreLoader {
         return store
     }
 
-    /// Counts the entries that left the queue during the dump as acknowledged; the check afterwards verifies the
-    /// positions.
+    /// Counts the entries that left the queue during the dump as acknowledged.
+    ///
+    /// The full check at the end of the load verifies the resulting positions.
     private static func acknowledge(_ row: inout RegionRow, leaving queue: LoadingQueue) {
         guard row.entries > queue.entries else { return }
         let left = row.entries - queue.entries

@@ -6,6 +6,9 @@ internal import ReplayStore
 
 extension Recovery {
     /// Writes a region's queue from all its salvaged blocks, and returns the result.
+    ///
+    /// Blocks are taken in order of position. Positions that no readable block covers become gaps, which are recorded
+    /// in the table `lost`. The region's row is then updated to match the entries that were written.
     func writeQueue(
         _ region: RegionID,
         _ number: UInt32,
@@ -18,7 +21,7 @@ extension Recovery {
         var seen = rows.seen[number] ?? IdentitySet()
         let blocks = Dictionary(grouping: rows.blocks[number] ?? []) { $0.header.firstPosition }
         var next = known?.headPosition ?? blocks.keys.min() ?? 1
-        // If the row is from the newest commit, its queue has no entries at or after its end.
+        // If the row is from the newest commit, ignore blocks that reach its next position.
         let end = isTrusted ? known?.nextPosition ?? .max : .max
         // An older version of a block can have entries that an operator has removed, and those must not come back.
         let removals = rows.lost.values.filter {
@@ -77,7 +80,7 @@ extension Recovery {
         }
         result.recovered = tail.entries
         result.lost = gaps.map(\.range)
-        // Positions missing at the head have left the queue; the others are skipped when the head reaches them.
+        // The head moves past leading gaps now; later gaps are skipped when the head reaches them.
         row.headPosition = first ?? next
         (row.entries, row.rawBytes) = (tail.entries, tail.rawBytes)
         row.oldestEnqueuedAt = tail.entries > 0 ? tail.oldest : row.oldestEnqueuedAt
@@ -86,7 +89,7 @@ extension Recovery {
             row.chain = last.row.anchor
             loader.begin(region, at: next, chain: row.chain)
         }
-        // The attempts belong to the entry at the head.
+        // The attempt count applies to the entry at the head, so reset it if that may be a different entry now.
         if !isTrusted || row.headPosition != known?.headPosition { row.attempts = 0 }
         for letter in rows.dead[number] ?? [:] {
             try loader.add(table: .dead(number), key: Key.number(letter.key), value: letter.value)
@@ -102,7 +105,10 @@ extension Recovery {
         return result
     }
 
-    /// Makes the counters balance again, by recording unaccounted entries in the table `lost`.
+    /// Rebalances the region's counters, and records the entries that cannot be accounted for in the table `lost`.
+    ///
+    /// The invariant is that every accepted entry is queued, acknowledged, drained, dropped, a dead letter or lost. If
+    /// anything is missing or uncertain, the region is marked as needing a resynchronisation.
     private func balance(
         _ row: inout RegionRow,
         _ region: RegionID,

@@ -15,8 +15,9 @@ struct Recovery {
     let now: Timestamp
     let codec = FrameCodec()
     private let configuration: FailoverConfiguration?
-    /// The queues with blocks whose region is known neither from a row nor from the operator, with a name made from
-    /// their number.
+    /// The queues whose region is known neither from a row nor from the operator.
+    ///
+    /// Each gets a placeholder region named `queue-NUMBER`.
     let unnamed: [(number: UInt32, region: RegionID)]
 
     init(_ file: PageFile, _ rows: SalvagedRows, _ knowledge: StoreRecover.Overrides, isTrusted: Bool, now: Timestamp) {
@@ -44,7 +45,9 @@ struct Recovery {
             .sorted()
     }
 
-    /// The controller's state; a new one if the rows cannot be read, or are from an earlier epoch than the newest
+    /// Returns the controller's state.
+    ///
+    /// The state is rebuilt from the configuration if its rows are unreadable, or have a lower epoch than a salvaged
     /// event.
     func machine() throws(HoldfastError) -> (snapshot: FailoverMachine.Snapshot, isNew: Bool) {
         if let snapshot = try? MachineRows.load(regionNames, rows: rows.controller),
@@ -70,7 +73,7 @@ struct Recovery {
             )
         }
         var snapshot: FailoverMachine.Snapshot
-        // Leases stay on, since services rely on them.
+        // Keep leases enabled, because services rely on them.
         var leased = configuration
         let lease = rows.controller[MachineRows.leasesKey].flatMap { fields in
             try? ControllerRows.leases(decoding: fields.span).0
@@ -83,14 +86,14 @@ struct Recovery {
         } catch {
             throw HoldfastError(error)
         }
-        // The epoch must never decrease, so use one above the greatest in any row.
+        // The epoch is a fencing token and must never decrease, so use one above the greatest known epoch.
         snapshot.epoch = epochMax == .max ? .max : epochMax + 1
         return (try withUnnamed(snapshot), true)
     }
 
-    /// Adds a region for each queue whose region is unknown; such a region is never promoted.
+    /// Adds a placeholder region for each queue whose region is unknown, to hold the queue's recovered entries.
     ///
-    /// The queue's entries are recovered into it.
+    /// A placeholder is in no failover tier, so it is never promoted.
     private func withUnnamed(_ snapshot: FailoverMachine.Snapshot) throws(HoldfastError) -> FailoverMachine.Snapshot {
         var configuration = snapshot.configuration
         let known = configuration.regions
@@ -159,7 +162,7 @@ struct Recovery {
             results.append(try writeQueue(region, number, loader))
             FaultPoint.reach(.recoverQueue)
         }
-        // Queues that were removed, also those of a region that has a new queue now:
+        // Keep the lost ranges of removed queues, including earlier queues of a region that now has a new one.
         for (key, found) in rows.lost where numbers[found.place.region] != found.place.queue {
             try loader.put(found.row.encoded(), key: key, in: .lost)
         }
@@ -186,7 +189,7 @@ struct Recovery {
         return results
     }
 
-    /// The queue of each region, from the rows or the operator.
+    /// Returns the queue number of each region, from the salvaged rows or the operator's overrides.
     private func numbers(of regions: [RegionID]) throws(HoldfastError) -> [RegionID: UInt32] {
         var numbers: [RegionID: UInt32] = [:]
         for region in regions {
@@ -208,8 +211,7 @@ struct Recovery {
         for (number, region) in unnamed where regions.contains(region) && numbers[region] == nil {
             numbers[region] = number
         }
-        // If all rows are from one commit, a single queue without a region belongs to the single region without a
-        // queue.
+        // If all rows are from one commit, and exactly one queue and one region are unmatched, they belong together.
         let without = regions.filter { numbers[$0] == nil }
         let free = unnamed.map(\.number).filter { !numbers.values.contains($0) }
         if isTrusted, without.count == 1, free.count == 1 { numbers[without[0]] = free[0] }
@@ -228,7 +230,7 @@ struct Recovery {
         let last = kept.last ?? 0
         let eventsKey = Key.controller(ControllerRows.Name.events.rawValue)
         let stored = max(1, fields.number(.events) ?? 1)
-        // Keep only the newest events without a gap, because the history must not have gaps.
+        // The history must be contiguous, so keep only the events after the last gap.
         var number = stored - 1 > last || isTrusted ? stored - 1 : last
         // A store without events does not have this row.
         if number > 0 || fields[eventsKey] != nil { fields[eventsKey] = ControllerRows.number(number + 1) }

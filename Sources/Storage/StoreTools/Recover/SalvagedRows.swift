@@ -5,8 +5,11 @@ internal import ReplayStore
 
 /// The rows and blocks found in the leaf pages of a data file, each verified by its own checksum.
 ///
-/// If pages of older commits had to be read too, several versions of a row are found. The newest is kept, which is
-/// known from numbers in the row that only increase.
+/// A leaf page does not say which table it belongs to. A row's checksum depends on its table, so the table is
+/// identified by trying each candidate until the checksum matches.
+///
+/// LMDB is copy-on-write, so pages of older commits hold older versions of the same rows. If such pages had to be read,
+/// the newest version is chosen by comparing counters in the rows that only increase.
 struct SalvagedRows {
     /// The location of a block.
     struct BlockPlace: Sendable {
@@ -18,7 +21,7 @@ struct SalvagedRows {
     }
 
     private(set) var superblock: [Superblock.Name: [UInt8]] = [:]
-    /// The changes that are kept longer than the history.
+    /// The changes that are retained after their events have left the history.
     private(set) var kept = RetainedChanges()
     private(set) var regions: [RegionID: RegionRow] = [:]
     private(set) var blocks: [UInt32: [BlockPlace]] = [:]
@@ -32,7 +35,7 @@ struct SalvagedRows {
     private(set) var controller: [[UInt8]: [UInt8]] = [:]
     /// The region of each queue, from rows of any commit, because queue numbers are never reused.
     private(set) var names: [UInt32: RegionID] = [:]
-    /// The number of pairs that match no checksum.
+    /// The number of key-value pairs whose checksum matches no table.
     private(set) var damaged = 0
 
     /// The controller's rows by page; rows on the same page are from the same commit.
@@ -70,7 +73,7 @@ struct SalvagedRows {
         } else if let found = try? LostRow.read(key, value.span) {
             lost[key] = found
         } else if (try? EventRow.read(key, value.span)) != nil, let number = try? Key.number(from: key.span) {
-            // An event never has the greatest number, because the next number must exist.
+            // Ignore an event numbered `UInt64.max`, because the number of the next event would overflow.
             if number < .max { history[number] = value }
         } else if (try? DictionaryRow.read(key, value.span)) != nil {
             dictionaries[key] = value
@@ -94,7 +97,7 @@ struct SalvagedRows {
         return true
     }
 
-    /// Reads only the region of a queue from a row, because the row can be from an older commit.
+    /// Records which region a queue belongs to, and ignores the rest of the row, which may be from an older commit.
     mutating func takeName(_ pair: SalvagedPair) {
         if let (region, row) = try? RegionRow.read(pair.key, pair.value.span) {
             names[row.number] = region
@@ -106,8 +109,9 @@ struct SalvagedRows {
     /// Whether blocks exist for a queue whose region is unknown.
     var hasUnnamedQueues: Bool { blocks.keys.contains { names[$0] == nil } }
 
-    /// Assigns the pending pairs to their queues, and selects the newest version of the controller's rows; call it
-    /// after the last page.
+    /// Assigns the pending pairs to their queues, and selects the newest version of the controller's rows.
+    ///
+    /// Call this after the last page has been added.
     mutating func settle() {
         let known = Set(queueNumbers).sorted()
         for pair in pending where !takeNumbered(pair, known) { damaged += 1 }
@@ -124,7 +128,7 @@ struct SalvagedRows {
         controllerPages = []
     }
 
-    /// Applies a change from the journal; call ``settle()`` before.
+    /// Applies a change from the write-ahead journal; call ``settle()`` first.
     mutating func apply(_ change: RowChange) {
         let key = change.key
         switch (change.kind, change.table) {
@@ -194,7 +198,9 @@ extension RegionRow {
 }
 
 extension SalvagedRows {
-    /// Whether a row is older than its queue or the history; other rows of its page are then also old.
+    /// Whether a region's row or the event counter is older than the blocks or events that were found.
+    ///
+    /// If so, the other rows on the same page are stale too.
     var areRowsStale: Bool {
         let isQueueBeyond = regions.values.contains { row in
             (blocks[row.number] ?? []).contains { $0.header.firstPosition >= row.nextPosition }
@@ -202,7 +208,7 @@ extension SalvagedRows {
         return isQueueBeyond || history.keys.contains { $0 >= nextEvent }
     }
 
-    /// The number of the next event; the greatest number if the row is missing, so that no event counts as newer.
+    /// The number of the next event; `UInt64.max` if the row is missing, so that no event counts as newer.
     var nextEvent: UInt64 { controller.number(.events) ?? .max }
 }
 

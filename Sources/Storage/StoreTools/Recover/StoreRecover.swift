@@ -7,9 +7,14 @@ package import ReplayStore
 
 /// Creates a new store from the readable data of a damaged data file.
 ///
-/// This reads the leaf pages that belong to the newest commit. If a meta page is damaged, the newest commit is found
-/// from the free list and the trees. If the tree is damaged, all pages are read that are not free. If neither is
-/// possible, every leaf page is read. All data is verified by its own checksum.
+/// Recovery bypasses LMDB and reads leaf pages directly. It selects them with the first of these methods that works:
+///
+/// 1. Walk the B-trees from the newest meta page.
+/// 2. If the meta page is torn, reconstruct the newest commit from the free list and the trees.
+/// 3. If a tree is damaged but the free list is intact, read every page that is not free.
+/// 4. Read every leaf page in the file, which can mix rows from different commits.
+///
+/// Each row and block is verified by its own checksum. The readable records of the journal are then applied on top.
 package enum StoreRecover {
     /// The result for one region's queue.
     package struct Region: Sendable, Hashable {
@@ -25,13 +30,13 @@ package enum StoreRecover {
         /// Whether some recovered entries may have been acknowledged before, because the region's row is unreadable or
         /// from an older commit.
         package var isAcknowledgedUnknown = false
-        /// The number of accepted writes with a lost identity, which would be queued again if they are appended again.
+        /// The number of accepted writes whose identity was lost, so that a duplicate of them would not be detected.
         package var forgotten: UInt64 = 0
         /// Whether the queue's region is unknown; the new store then has a new region, named after the queue's number.
         package var isNameUnknown = false
     }
 
-    /// Information from the operator that the damaged rows lack.
+    /// Values that the operator supplies in place of unreadable rows.
     package struct Overrides: Sendable, Hashable {
         /// The region to make primary, if the controller's rows cannot be read.
         package var local: RegionID?
@@ -51,9 +56,9 @@ package enum StoreRecover {
         package var regions: [Region] = []
         /// The number of leaf pages that were read.
         package var leaves: UInt64 = 0
-        /// The number of pairs that match no checksum.
+        /// The number of key-value pairs that failed checksum verification.
         package var damagedPairs = 0
-        /// The number of pairs of the newest commit that were on unreadable pages.
+        /// The number of key-value pairs of the newest commit that were on unreadable pages.
         package var missingPairs: UInt64 = 0
         /// A description of each part of the journal that could not be read.
         package var journalLosses: [String] = []
@@ -109,7 +114,7 @@ package enum StoreRecover {
         {
             throw HoldfastError.tooNew(version, features).at(path)
         }
-        // The page with the regions' rows may be lost, but older versions of it also have the regions of the queues.
+        // The current page with the regions' rows may be lost, but older versions of it also map queues to regions.
         if rows.hasUnnamedQueues {
             for page in stride(from: 2, to: try pages { () throws(PageError) in try file.pages() }, by: 1) {
                 for pair in try salvagePairs(file, leaf: page) { rows.takeName(pair) }
@@ -122,9 +127,9 @@ package enum StoreRecover {
             in: path
         )
         for change in journal.changes { rows.apply(change) }
-        // Without its newest record, every row can be out of date.
+        // If journal records were lost, any row may be out of date.
         if !journal.losses.isEmpty { source.isTrusted = false }
-        // More pairs than the tables had: some pages are from older commits.
+        // If more pairs were found than the tables should hold, some pages are from older commits.
         if let held = source.pairs, salvage.pairs > held { source.isTrusted = false }
         if rows.areRowsStale { source.isTrusted = false }
         var report = Report(store: .random(), isTreeWhole: source.isWhole, isMixed: !source.isTrusted)
@@ -145,7 +150,8 @@ package enum StoreRecover {
         report.isHistoryCut = recovery.isHistoryCut
         report.regions = try recovery.write(machine.snapshot, to: destination, as: report.store)
         FaultPoint.reach(.recover)
-        // Rows that this program does not know, or leaves out, are not counted as missing, so compare the digests.
+        // Rows that this version does not recognise or copy are not counted as missing. Comparing the digests detects
+        // such a loss.
         if report.isComplete, let meta = source.meta, let before = digest(file, meta) {
             let written = try StoreReader.open(destination)
             let after = try written.withSnapshot { (view) throws(HoldfastError) in try StoreDigest(view) }
@@ -174,7 +180,7 @@ private struct Source {
     var isWhole = false
     /// Whether the pages have data of the newest commit only.
     var isTrusted = false
-    /// Whether the commit was found from its pages, without a meta page.
+    /// Whether the commit was reconstructed from its pages, because its meta page was torn.
     var isRebuilt = false
     /// The number of pairs in the commit's tables, if known.
     var pairs: UInt64?
@@ -189,7 +195,7 @@ extension Source {
         } else if let walk = try file.rebuiltWalk() {
             self.init(leaves: walk.leaves.map(\.page), meta: walk.meta, isWhole: true, isTrusted: true, isRebuilt: true)
         } else if let walk, walk.isFreeListWhole, !walk.findings.contains(where: { $0.code == "torn" }) {
-            // All pages that are not free belong to this commit, even if the tree does not refer to them any more.
+            // Every page that is not free belongs to this commit, even if the damaged tree no longer reaches it.
             let used = (2..<walk.free.end).filter { !walk.free.contains($0) && !walk.listed.contains($0) }
             self.init(leaves: used, isTrusted: true, pairs: walk.entries)
         } else {
@@ -203,7 +209,7 @@ extension Source {
 
 /// Reads the readable pairs of a leaf page, or only those with `key`.
 func salvagePairs(_ file: PageFile, leaf: UInt64, key: [UInt8]? = nil) throws(HoldfastError) -> [SalvagedPair] {
-    // No row or block is larger: the largest is a row of the table `lost` that holds a value of maximum size.
+    // The largest valid value is a row of the table `lost` that holds a write of the maximum size.
     let valueMax = OutstandingWrite.valueSizeMax + 1 << 20
     return try pages { () throws(PageError) in try file.pairs(ofLeaf: leaf, of: key, valueMax: valueMax) }
 }
