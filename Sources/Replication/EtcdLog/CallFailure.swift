@@ -152,7 +152,7 @@ extension CallFailure {
         default:
             isRetryable
                 ? "etcd does not answer. \(message). "
-                    + (remedy ?? "Look at the members and at the endpoints; then try again.")
+                    + (remedy ?? "Check etcd's members and the endpoints, then try again.")
                 : "etcd refuses: \(message)."
         }
     }

@@ -50,13 +50,13 @@ struct ConnectionFault: Sendable {
         case EHOSTUNREACH, ENETUNREACH, EHOSTDOWN, ENETDOWN, EADDRNOTAVAIL:
             Self(
                 "No route leads to \(endpoint)",
-                "Look at the network and at the machine, or correct the endpoints (--etcd).",
+                "Check the network and the machine, or correct the endpoints (--etcd).",
                 isUnreachable: true
             )
         case ETIMEDOUT:
             Self(
                 "\(endpoint) does not accept connections",
-                "Look at the machine and at firewalls, or correct the endpoints (--etcd).",
+                "Check the machine and any firewalls, or correct the endpoints (--etcd).",
                 isUnreachable: true
             )
         case EMFILE, ENFILE:
@@ -73,7 +73,7 @@ struct ConnectionFault: Sendable {
         case .isSilent:
             Self(
                 "\(endpoint) accepts connections, but sends nothing",
-                "Look at this member, or at the proxy in front of it."
+                "Check this member, or the proxy in front of it."
             )
         case .speaksHTTP1:
             Self(
@@ -112,7 +112,7 @@ struct ConnectionFault: Sendable {
                 certificate + "--trusted-ca-file has signed. \(clientPort)"
             )
         }
-        return Self("TLS with \(endpoint) fails: \(text)", "Look at tls (--authority, --certificate, --key).")
+        return Self("TLS with \(endpoint) fails: \(text)", "Check tls (--authority, --certificate, --key).")
     }
 
     /// Recognizes the messages of the gRPC library that have no typed cause.
@@ -120,20 +120,20 @@ struct ConnectionFault: Sendable {
         if message.contains("Couldn't resolve address") {
             return Self(
                 "The name '\(endpoint.host)' has no address",
-                "Correct the endpoints (--etcd), or the name service.",
+                "Correct the endpoints (--etcd), or check DNS.",
                 isUnreachable: true
             )
         }
         if message.contains("before completing the HTTP/2 connection preface") {
             return Self(
                 "\(endpoint) closes each connection at once",
-                "If it expects TLS, set tls (--authority). Otherwise look at this member, or at the proxy in front of it."
+                "If it expects TLS, set tls (--authority). Otherwise check this member, or the proxy in front of it."
             )
         }
         if message.contains("HTTP Status Code") || message.contains("content-type") {
             return Self(
                 "\(endpoint) is not etcd: \(message)",
-                "Correct the endpoints (--etcd). A proxy must pass gRPC on, and reach a member."
+                "Correct the endpoints (--etcd). A proxy must forward gRPC to a member of etcd."
             )
         }
         return nil

@@ -12,7 +12,7 @@ struct Election: Sendable {
 
     init(_ leadership: Leadership) throws(HoldfastError) {
         guard leadership.token.count == 8 else {
-            throw HoldfastError(code: .notLeader, message: "The leadership is of another log. Nothing was proposed.")
+            throw HoldfastError(code: .notLeader, message: "The leadership is from another log. Nothing was proposed.")
         }
         revision = Int64(bitPattern: leadership.token.reduce(0) { $0 << 8 | UInt64($1) })
     }

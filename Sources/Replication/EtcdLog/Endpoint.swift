@@ -24,7 +24,7 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
                 throw .invalid(
                     field: "endpoints",
                     "Endpoint '\(text)' is \(isEncrypted ? "not " : "")encrypted, but the configuration has "
-                        + "\(isEncrypted ? "" : "no ")TLS. Make both say the same."
+                        + "\(isEncrypted ? "" : "no ")TLS. Use https:// with TLS, and http:// without it."
                 )
             }
             rest = rest.dropFirst(scheme.utf8.count)

@@ -125,7 +125,7 @@ struct EntryReader: Sendable {
             throw HoldfastError(
                 code: .logWentBack,
                 message:
-                    "Another etcd cluster answers than before. Check the endpoints, and whether the cluster was "
+                    "A different etcd cluster is responding now. Check the endpoints, and whether the cluster was "
                     + "recreated."
             )
         }
@@ -239,7 +239,7 @@ struct EntryReader: Sendable {
                     effect: .unknown,
                     reason: .other,
                     isRetryable: true,
-                    message: "The watch is silent about entries up to \(head)."
+                    message: "The watch has not delivered the entries up to \(head)."
                 )
             }
         }

@@ -14,16 +14,16 @@ extension EtcdConfiguration {
             throw .invalid(field: "prefix", "The prefix has \(prefix.utf8.count) bytes; give it 1 to 255.")
         }
         guard (.milliseconds(10) ... .seconds(60)).contains(attemptTimeout) else {
-            throw .invalid(field: "attemptTimeout", "An attempt may take \(attemptTimeout); give 10 ms to 1 minute.")
+            throw .invalid(field: "attemptTimeout", "The timeout is \(attemptTimeout); give 10 ms to 1 minute.")
         }
         guard (.milliseconds(10) ... .seconds(600)).contains(callTimeout) else {
-            throw .invalid(field: "callTimeout", "The time for a call is \(callTimeout); give 10 ms to 10 minutes.")
+            throw .invalid(field: "callTimeout", "The call timeout is \(callTimeout); give 10 ms to 10 minutes.")
         }
         guard (2...600).contains(leaseSeconds) else {
             throw .invalid(field: "leaseSeconds", "The lease is \(leaseSeconds) s; give 2 to 600.")
         }
         guard (1...65_536).contains(requestsMax) else {
-            throw .invalid(field: "requestsMax", "At most \(requestsMax) requests may wait; give 1 to 65,536.")
+            throw .invalid(field: "requestsMax", "The request limit is \(requestsMax); give 1 to 65,536.")
         }
         guard (tls?.certificatePath == nil) == (tls?.privateKeyPath == nil) else {
             throw .invalid(field: "tls", "A certificate and its private key go together; give both or neither.")

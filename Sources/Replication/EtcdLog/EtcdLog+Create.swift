@@ -32,7 +32,8 @@ extension EtcdLog: NewLog {
         guard try await drawIdentity().prefix(8) == identity.prefix(8) else {
             throw HoldfastError(
                 code: .logWentBack,
-                message: "This restore was begun with another etcd cluster. Use that one, or choose a new directory."
+                message:
+                    "This restore was started on a different etcd cluster. Use that one, or choose a new directory."
             )
         }
         // A reader looks at the key `trimmed` only if etcd has compacted the revision at which its watch would start.

@@ -65,7 +65,7 @@ extension EtcdLog {
                 message: "The entry is not in the log, but it may have been there before. Propose it again."
             )
         }
-        throw HoldfastError(code: .notLeader, message: "Another member leads, or none. Nothing was proposed.")
+        throw HoldfastError(code: .notLeader, message: "This member is not the leader. Nothing was proposed.")
     }
 
     /// Determines whether etcd executed a transaction even though it responded with NOSPACE.

@@ -66,7 +66,7 @@ final class Handoff<Element: Sendable>: Sendable {
                 let outcome = state.withLock { state -> Result<Void, any Error>? in
                     if Task.isCancelled || state.end != nil { return .failure(CancellationError()) }
                     guard state.ahead != nil else { return .success(()) }
-                    precondition(state.giver == nil, "two tasks give to one sequence")
+                    precondition(state.giver == nil, "two tasks send to one channel")
                     state.giver = giver
                     return nil
                 }
@@ -104,7 +104,7 @@ final class Handoff<Element: Sendable>: Sendable {
                     }
                     if let end = state.end { return (nil, end.map { nil }) }
                     if Task.isCancelled { return (nil, .failure(CancellationError())) }
-                    precondition(state.taker == nil, "two tasks take from one sequence")
+                    precondition(state.taker == nil, "two tasks receive from one channel")
                     state.taker = taker
                     return (nil, nil)
                 }

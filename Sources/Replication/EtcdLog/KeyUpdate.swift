@@ -56,7 +56,7 @@ extension EtcdLog {
         }
         throw HoldfastError(
             code: .logUnavailable,
-            message: "Others changed the key '\(key)' \(Self.roundsMax) times during this change. Try again."
+            message: "The key '\(key)' was changed concurrently \(Self.roundsMax) times during this update. Try again."
         )
     }
 

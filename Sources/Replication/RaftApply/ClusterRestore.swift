@@ -205,8 +205,9 @@ package struct ClusterRestore: Sendable {
         where queue.limits.overflow == .dropOldest && queue.rawBytes > queue.limits.bytesMax ?? .max {
             throw .invalid(
                 field: "limits",
-                "Replicas count uncompressed bytes, so they would drop entries of region '\(queue.region)', whose queue has "
-                    + "\(queue.rawBytes). Nothing was changed. Raise that region's limit in bytes first."
+                "Replicas count uncompressed bytes, so they would drop entries of region '\(queue.region)', whose "
+                    + "queue holds \(queue.rawBytes) bytes uncompressed. Nothing was changed. Raise that region's "
+                    + "byte limit first."
             )
         }
         // A replica treats a gap that no operator's removal explains as local disk damage, and every replica would
@@ -235,8 +236,8 @@ package struct ClusterRestore: Sendable {
         HoldfastError(
             code: .alreadyExists,
             message:
-                "'\(destination)' has a replica, or a restore with another source or epoch. Nothing was changed. Choose "
-                + "a new directory."
+                "'\(destination)' already contains a replica, or a restore that used a different source or epoch. "
+                + "Nothing was changed. Choose a new directory."
         )
     }
 

@@ -99,7 +99,7 @@ extension ReplicatedController {
 
     private static func unready(older: [String], absent: [String]) -> HoldfastError {
         var parts: [String] = []
-        if !absent.isEmpty { parts.append("no report comes from \(absent.joined(separator: ", "))") }
+        if !absent.isEmpty { parts.append("there is no report from \(absent.joined(separator: ", "))") }
         if !older.isEmpty { parts.append("an older version runs on \(older.joined(separator: ", "))") }
         var error = HoldfastError(
             code: .illegalTransition,

@@ -166,8 +166,9 @@ public final class ReplicatedController: Sendable {
         HoldfastError(
             code: .identityConflict,
             message:
-                "New writes got the numbers of earlier ones, so not all of them were queued. Another member has the "
-                + "name '\(member)' too. Give each member its own name, restart this one, and append again."
+                "New writes were given the sequence numbers of earlier ones, so not all of them were queued. Another "
+                + "member also uses the name '\(member)'. Give each member its own name, restart this one, and "
+                + "append again."
         )
     }
 

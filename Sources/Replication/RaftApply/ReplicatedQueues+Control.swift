@@ -31,11 +31,11 @@ extension ReplicatedQueues: ControlTarget {
 
     func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome {
         if case .replacePrimary(_, let successor, _, _) = command.parts.command {
-            let otherwise = ", or leave out the region's name: the plan says which region leads then"
+            let otherwise = ", or leave out the region's name: the failover plan then chooses the primary"
             try await controller.requireNewRules(
                 for: "demoteAndPromote",
                 of: successor,
-                "nobody can name the next primary",
+                "the next primary cannot be named",
                 otherwise: otherwise
             )
         }

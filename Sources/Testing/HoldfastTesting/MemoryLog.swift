@@ -162,7 +162,7 @@ public final class MemoryLog: ReplicatedLog {
         defer { wake() }
         return try state.withLock { (state) throws(HoldfastError) in
             if let leadership, state.leader != leadership {
-                throw HoldfastError(code: .notLeader, message: "Another member leads. Nothing was proposed.")
+                throw HoldfastError(code: .notLeader, message: "This member is not the leader. Nothing was proposed.")
             }
             let faults = state.faults
             if state.random.happens(faults.unknownAndLost) { throw Self.unanswered }

@@ -48,8 +48,8 @@ public struct DirectoryTransport: SnapshotTransport {
             throw HoldfastError(
                 code: .logUnavailable,
                 message:
-                    "The snapshot '\(manifest.location)' is not in '\(self.path)'. Is the directory the same on every "
-                    + "member? The replica tries again."
+                    "The snapshot '\(manifest.location)' is not in '\(self.path)'. Check that all members share this "
+                    + "directory. The replica will retry."
             )
         }
     }

@@ -71,7 +71,7 @@ final class PluggedEngine: ConsensusEngine {
         -> UInt64
     {
         // This check may be stale. That is safe, because a new leader expires this command's session in the log.
-        guard leadership == nil || leads else { throw Self.error(.notLeader, "another member leads") }
+        guard leadership == nil || leads else { throw Self.error(.notLeader, "another member is the leader") }
         return try await send(command)
     }
 
@@ -182,7 +182,7 @@ final class PluggedEngine: ConsensusEngine {
             case .failure(let error): throw Self.error(.outcomeUnknown, "\(error)")
             }
         }
-        throw Self.error(.outcomeUnknown, "it has not handed over the entry in time")
+        throw Self.error(.outcomeUnknown, "it did not deliver the entry in time")
     }
 
     private static func error(_ code: HoldfastError.Code, _ what: String) -> HoldfastError {

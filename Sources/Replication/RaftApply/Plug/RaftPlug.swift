@@ -160,8 +160,9 @@ public final class RaftPlug: Sendable {
                 throw HoldfastError(
                     code: .needsSnapshot,
                     message:
-                        "This member has written the snapshot '\(path)' from a state that was wrong. Nothing was changed. "
-                        + "Remove the engine's data of this member, so that it gets a snapshot of another one."
+                        "This member wrote the snapshot '\(path)' from a state that was later found to be wrong. "
+                        + "Nothing was changed. Remove this member's data from the Raft engine, so that it "
+                        + "receives a snapshot from another member."
                 )
             }
             let isNew = try await replica.stateMachine.install(file.manifest, overNewer: file.isRollback) {

@@ -46,8 +46,9 @@ extension Replica {
         throw HoldfastError(
             code: .needsSnapshot,
             message:
-                "This member was empty, and its engine has handed over only the entries from index \(begin) on. Remove the "
-                + "engine's data of this member too, so that it gets a snapshot of another one."
+                "This member started empty, but its Raft engine delivered only the entries from index \(begin) on. "
+                + "Remove this member's data from the engine too, so that it receives a snapshot from another "
+                + "member."
         )
     }
 }

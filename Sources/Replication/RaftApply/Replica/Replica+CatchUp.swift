@@ -46,9 +46,9 @@ extension Replica {
             throw HoldfastError(
                 code: .needsSnapshot,
                 message:
-                    "The log has forgotten everything up to index \(index), and this replica has applied "
-                    + "\(stateMachine.applied.index). It has no way to fetch a snapshot: give it a transport, or a copy of "
-                    + "another member's directory."
+                    "The log has been trimmed through index \(index), but this replica has only applied index "
+                    + "\(stateMachine.applied.index). It has no way to fetch a snapshot: give it a snapshot "
+                    + "transport, or a copy of another member's directory."
             )
         }
         let newest = try await log.newestSnapshot()
@@ -73,8 +73,8 @@ extension Replica {
             throw HoldfastError(
                 code: .logUnavailable,
                 message:
-                    "The log has forgotten everything up to index \(index), and no snapshot was published that reaches "
-                    + "it. This replica asks the leading member for one, and waits."
+                    "The log has been trimmed through index \(index), and no published snapshot reaches that index. "
+                    + "This replica is waiting for the leader to publish one."
             )
         }
         options.logger.notice("Fetching a snapshot", metadata: ["holdfast.index": "\(manifest.index)"])
@@ -127,8 +127,8 @@ extension Replica {
         throw HoldfastError(
             code: Task.isCancelled ? .cancelled : .logUnavailable,
             message:
-                "This replica has applied index \(stateMachine.applied.index) of \(end), and catches up. Nothing was "
-                + "proposed: ask another member, or call again."
+                "This replica is still catching up: it has applied index \(stateMachine.applied.index) of \(end). "
+                + "Nothing was proposed. Send the call to another replica, or retry later."
         )
     }
 }

@@ -25,8 +25,8 @@ extension Replica {
             throw HoldfastError(
                 code: .logUnavailable,
                 message:
-                    "This replica has not reached the log for \(elapsed - reported) ms, so a heartbeat counts for "
-                    + "nothing here. Send it to another replica."
+                    "This replica has not reached the log for \(elapsed - reported) ms, so it cannot accept a "
+                    + "heartbeat. Send the heartbeat to another replica."
             )
         }
         heard.withLock { $0[region] = elapsed }

@@ -112,8 +112,8 @@ extension Replica {
             throw HoldfastError(
                 code: .digestMismatch,
                 message: isMajorityElsewhere
-                    ? "At index \(index) most members have another state than this replica, \(digest). It has stopped, "
-                        + "and takes a snapshot of another member when it is started again."
+                    ? "At index \(index), this replica's state, \(digest), differs from the majority's. It has stopped, "
+                        + "and will fetch a snapshot from another member when it is restarted."
                     : "At index \(index) no state has a majority: \(Set(votes).sorted().joined(separator: ", ")). All "
                         + "replicas stop. Compare their stores with 'holdfast diff' before you trust one."
             )
@@ -172,7 +172,7 @@ extension Replica {
         guard missingSnapshot != nil || isWaitingForSpace || wantsCompaction.withLock({ $0 }) else { return }
         throw HoldfastError(
             code: .notLeader,
-            message: "This replica waits for a snapshot or for space, or compacts its store."
+            message: "This replica is waiting for a snapshot or for disk space, or is compacting its store."
         )
     }
 
@@ -194,7 +194,7 @@ extension Replica {
         while !Task.isCancelled {
             if let failure = stateMachine.failure { throw failure }
             try checkFitToLead()
-            guard !session.isOver else { throw HoldfastError(code: .notLeader, message: "Another member has led.") }
+            guard !session.isOver else { throw HoldfastError(code: .notLeader, message: "The leadership has expired.") }
             if stateMachine.applied.index >= digestAt + ReplicationLimits.digestInterval {
                 digestAt = try await session.checkDigest()
             }

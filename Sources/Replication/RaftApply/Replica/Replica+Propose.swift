@@ -83,8 +83,8 @@ package final class ReplicaSession: Sendable {
                 throw HoldfastError(
                     code: .overloaded,
                     message:
-                        "A command is still under way after \(ReplicationLimits.sessionWindow) later ones. Nothing was "
-                        + "proposed: wait for it to end."
+                        "An earlier command is still in flight after \(ReplicationLimits.sessionWindow) later ones. "
+                        + "Nothing was proposed. Wait for that command to complete, and retry."
                 )
             }
             state.next += 1
@@ -171,15 +171,18 @@ extension Replica {
         guard payload.count <= Self.payloadBytesMax else {
             throw HoldfastError(
                 code: .tooLarge,
-                message: "A command has at most \(Self.payloadBytesMax) bytes; this one has \(payload.count). Split it."
+                message:
+                    "The limit for a command is \(Self.payloadBytesMax) bytes, and this one has \(payload.count). "
+                    + "Split it."
             )
         }
         guard proposals.enter(payload.count) else {
             throw HoldfastError(
                 code: .overloaded,
                 message:
-                    "This replica has \(options.windowEntriesMax) proposals or \(options.windowBytesMax) bytes of them "
-                    + "under way. Nothing was proposed: wait for one to end, and call again."
+                    "This replica has reached its limit of \(options.windowEntriesMax) proposals or "
+                    + "\(options.windowBytesMax) bytes in flight. Nothing was proposed. Wait for a proposal to "
+                    + "complete, and retry."
             )
         }
         defer { proposals.leave(payload.count) }
@@ -218,9 +221,9 @@ extension Replica {
         HoldfastError(
             code: .outcomeUnknown,
             message:
-                "The command \(id) may have been executed, or may still be: \(why) To find out, propose it "
-                + "again under the same identity. An append can also be repeated as a new call: no write with an "
-                + "identity of yours is queued twice."
+                "The command \(id) may have been executed, or may still be: \(why) To find out, propose it again "
+                + "under the same identity. An append can also be retried as a new call, because writes that "
+                + "carry your own identities are deduplicated."
         )
     }
 
@@ -264,7 +267,7 @@ extension Replica {
         }
         switch await proposals.wait(for: last, until: started + options.proposalMilliseconds, clock.source) {
         case .outcome(let outcome): return (try read(outcome, of: id), index)
-        case .again: throw Self.unknown(id, "this replica has taken a snapshot meanwhile, or waits for disk space.")
+        case .again: throw Self.unknown(id, "this replica has installed a snapshot, or is waiting for disk space.")
         case .ended(let failure):
             // The command is in the log, so the other replicas will execute it. Do not reuse the failure's message,
             // which may say that nothing was changed.
@@ -285,21 +288,23 @@ extension Replica {
             throw HoldfastError(
                 code: .sessionExpired,
                 message:
-                    "The session \(id.session) is not known any more, or has forgotten its command \(id.sequence). The "
-                    + "command was not executed now; whether it was before is not known. Open a new session."
+                    "The session \(id.session) has expired, or no longer stores the outcome of its command "
+                    + "\(id.sequence). This attempt was not executed, but an earlier attempt may have been. Open "
+                    + "a new session."
             )
         case .overloaded:
             throw HoldfastError(
                 code: .overloaded,
                 message:
-                    "The session \(id.session) has \(ReplicationLimits.sessionWindow) commands under way, or too many "
+                    "The session \(id.session) has \(ReplicationLimits.sessionWindow) commands in flight, or too many "
                     + "bytes of incomplete commands are stored. The command was not executed."
             )
         case .partMissing, .staged, .skipped:
             throw HoldfastError(
                 code: .partMissing,
                 message:
-                    "Parts of the command \(id) are missing in the log. It was not executed: all are proposed again."
+                    "Parts of the command \(id) are missing from the log, so it was not executed. All its parts will "
+                    + "be proposed again."
             )
         }
     }

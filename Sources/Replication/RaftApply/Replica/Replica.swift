@@ -268,17 +268,18 @@ extension Replica {
             throw HoldfastError(
                 code: .logWentBack,
                 message:
-                    "The log is \(identity.cluster.hex), and this replica's is \(stateMachine.cluster.hex): the log was "
-                    + "recreated. Nothing was applied. Point the replica to its log, or begin with a new directory."
+                    "The log has the identity \(identity.cluster.hex), but this replica belongs to the log "
+                    + "\(stateMachine.cluster.hex): the log was recreated. Nothing was applied. Point the replica "
+                    + "to its own log, or start it with a new directory."
             )
         }
         guard identity.lastIndex >= index else {
             throw HoldfastError(
                 code: .logWentBack,
                 message:
-                    "The log ends at index \(identity.lastIndex), and this replica has applied \(index): the engine "
-                    + "was restored from an older state, and has forgotten commands that were acknowledged. Nothing "
-                    + "was changed. Keep this replica's directory: it has commands that the log has lost."
+                    "The log ends at index \(identity.lastIndex), but this replica has applied index \(index): the "
+                    + "engine was restored from an older state, and has lost commands that were acknowledged. "
+                    + "Nothing was changed. Keep this replica's directory: it has commands that the log has lost."
             )
         }
         // Catch up to the barrier: the log's last index may not belong to a command, and would never be applied.
@@ -300,9 +301,9 @@ extension Replica {
                 throw HoldfastError(
                     code: .logWentBack,
                     message:
-                        "This replica has applied a command at index \(index), and the log has none there: the engine "
-                        + "was restored from an older state, and has gone on since. Nothing was changed. Keep this "
-                        + "replica's directory: it has commands that the log has lost."
+                        "This replica has applied a command at index \(index), but the log has none there: the engine "
+                        + "was restored from an older state, and has accepted new writes since. Nothing was "
+                        + "changed. Keep this replica's directory: it has commands that the log has lost."
                 )
             }
             // `apply` throws if this is not the command that was applied.
@@ -341,7 +342,7 @@ extension Replica {
         } catch is CancellationError {
             return
         } catch {
-            throw HoldfastError(code: .logUnavailable, message: "The log's entries have ended: \(error).")
+            throw HoldfastError(code: .logUnavailable, message: "Reading the log failed: \(error).")
         }
     }
 

@@ -109,7 +109,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
                 message:
                     "The store in '\(path)' was made by a load, a restore or a recovery, so its state may differ from "
                     + "that of the log. Nothing was changed. Start the replica again: it sets this store aside, and "
-                    + "takes a snapshot of another member, or reads the whole log."
+                    + "fetches a snapshot from another member or reads the whole log."
             )
             try directory.markNeedsSnapshot("\(error)")
             return error
@@ -270,9 +270,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         HoldfastError(
             code: .logConflict,
             message:
-                "The log has another command at index \(index) than the one that this replica has applied. The replica "
-                + "has stopped, and its store is as it was: the engine has lost or changed entries. Check the other "
-                + "members before you trust any of them."
+                "The log's command at index \(index) differs from the one that this replica has applied: the engine "
+                + "has lost or changed entries. The replica has stopped, and its store is unchanged. Check the "
+                + "other members before you trust any of them."
         )
     }
 

@@ -35,7 +35,7 @@ extension FailoverCommand.PendingChangeStep {
         case 2: self = .advance(try reader.number(UInt64.self, "closing"), to: try reader.closingStage())
         case 3: self = .finish(try reader.number(UInt64.self, "closing"))
         case 4: self = .withdraw(try reader.number(UInt64.self, "closing"))
-        case let step: throw FormatError("the step \(step) of a closing is unknown")
+        case let step: throw FormatError("the step \(step) of a pending change of primary is unknown")
         }
     }
 }

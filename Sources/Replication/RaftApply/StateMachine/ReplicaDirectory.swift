@@ -32,7 +32,7 @@ struct ReplicaDirectory: Sendable {
         guard names.contains(Self.pointer) || !names.contains("data.mdb") else {
             throw HoldfastError(
                 code: .alreadyExists,
-                message: "'\(path)' is the directory of a store, and not of a replica. Give the replica one of its own."
+                message: "'\(path)' is the directory of a store, not of a replica. Give the replica its own directory."
             )
         }
     }

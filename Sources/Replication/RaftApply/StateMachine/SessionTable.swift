@@ -226,8 +226,8 @@ struct SessionTable: Sendable {
         HoldfastError(
             code: .needsSnapshot,
             message:
-                "The row \(key.hex) of the table 'raft' is missing. The replica has stopped: it "
-                + "takes a snapshot of another member when it is started again."
+                "The row \(key.hex) of the table 'raft' is missing. The replica has stopped, and will fetch a "
+                + "snapshot from another member when it is restarted."
         )
     }
 }

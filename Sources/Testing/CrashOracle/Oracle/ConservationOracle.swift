@@ -207,7 +207,7 @@ public struct ConservationOracle: Sendable {
         guard let somewhere, let first = call.sequences.first else { return }
         for region in nowhere {
             violations.add(.missing, region, nil) {
-                "write \(first) and its call are in region \(somewhere), and not here"
+                "write \(first) and the rest of its call are in region \(somewhere), but not in this region"
             }
         }
     }

@@ -97,12 +97,12 @@ struct RegionAccount: Sendable {
         }
         let before = fates[Int(sequence)].position
         if before != 0, !mayBeRetried.contains(before) {
-            violations.add(.doubled, region, position) { "write \(sequence) is queued again, which stood at \(before)" }
+            violations.add(.doubled, region, position) { "write \(sequence) is already at position \(before)" }
         }
         let after = fates[Int(sequence)].after
         if position <= after {
             violations.add(.outOfOrder, region, position) {
-                "write \(sequence) is here, and was issued when an append up to position \(after) had returned"
+                "write \(sequence) is here, but was issued after an append up to position \(after) had returned"
             }
         }
         places[Int(position)].sequence = sequence
@@ -150,7 +150,7 @@ struct RegionAccount: Sendable {
         if isOurs, isIssued(identity.sequence) {
             violations.add(.changed, region, position) { "\(name) \(what) with other bytes than were issued" }
         } else {
-            violations.add(.notIssued, region, position) { "\(name) \(what), and nobody had issued it for the region" }
+            violations.add(.notIssued, region, position) { "\(name) \(what), but was never issued for the region" }
         }
     }
 
@@ -163,7 +163,7 @@ struct RegionAccount: Sendable {
         } else if wasReceived, position + window <= receivedThrough {
             let last = receivedThrough
             violations.add(.doubled, region, position) {
-                "it was received again, and \(last) had been: more than the \(window) in flight"
+                "it was received again after position \(last), although at most \(window) can be in flight"
             }
         } else if !wasReceived, position < receivedThrough {
             violations.add(.outOfOrder, region, position) {
@@ -210,7 +210,7 @@ struct RegionAccount: Sendable {
             ("retried", count.retried, queue.retried),
         ]
         for (name, wanted, found) in expected where wanted != found {
-            violations.add(.counter, region, nil) { "\(name) is \(found), and \(wanted) is what has happened" }
+            violations.add(.counter, region, nil) { "\(name) is \(found), but should be \(wanted)" }
         }
         let gone = [queue.acknowledged, queue.drained, queue.dropped, queue.dead, queue.lost]
         if gone.reduce(queue.entries, &+) != queue.accepted {

@@ -77,7 +77,7 @@ func within(_ seconds: Int, _ body: @escaping @Sendable () async throws -> Void)
         group.addTask {
             try await Task.sleep(for: .seconds(seconds))
             throw ConformanceFailure(
-                "a call has not ended within \(seconds) s: does it wait for an entry that never comes?"
+                "a call did not return within \(seconds) s: is it waiting for an entry that never comes?"
             )
         }
         defer { group.cancelAll() }

@@ -81,7 +81,7 @@ public struct RaftPlugConformance: Sendable {
                     try await ConformanceWrites.check(try members[reader], has: 1...number, "member \(reader)")
                 }
             },
-            plugCase(.outages, "calls end while the engine's leader changes, and each is executed once") { members in
+            plugCase(.outages, "calls complete across a leader change, and each is executed once") { members in
                 let controllers = try (0..<3).map { try members[$0] }
                 try await withThrowingTaskGroup(of: Void.self) { group in
                     for (member, controller) in controllers.enumerated() {
@@ -93,7 +93,7 @@ public struct RaftPlugConformance: Sendable {
                 }
                 try await members.check(has: 1...120)
             },
-            plugCase(.outages, "calls go on while one member is stopped, and it gets their entries later") { members in
+            plugCase(.outages, "calls succeed while one member is stopped, and it catches up later") { members in
                 for stopped in 0..<3 {
                     try await members.stop(stopped)
                     let numbers = (10 * stopped + 1)...(10 * stopped + 10)
@@ -109,7 +109,7 @@ public struct RaftPlugConformance: Sendable {
 
     private var restarting: [ConformanceCase] {
         [
-            plugCase(.restarts, "members that start again have their state, and take calls") { members in
+            plugCase(.restarts, "restarted members keep their state, and accept calls") { members in
                 for round in 0..<3 {
                     try await ConformanceWrites.append((10 * round + 1)...(10 * round + 10), to: try members[round])
                     for member in 0..<3 { try await members.stop(member) }
@@ -117,7 +117,7 @@ public struct RaftPlugConformance: Sendable {
                 }
                 try await members.check(has: 1...30)
             },
-            plugCase(.restarts, "a member gets the entries again that were only in memory when it crashed") { members in
+            plugCase(.restarts, "entries that a member had not synced are redelivered after it crashes") { members in
                 try await ConformanceWrites.append(1...10, to: try members[0])
                 try await members.check(has: 1...10)
                 let old = try members.copyState(of: 2)
@@ -128,7 +128,7 @@ public struct RaftPlugConformance: Sendable {
                 try await members.start(2)
                 try await members.check(has: 1...20)
             },
-            plugCase(.repetition, "entries that come again after a snapshot change nothing") { members in
+            plugCase(.repetition, "entries that are redelivered after a snapshot change nothing") { members in
                 try await ConformanceWrites.append(1...10, to: try members[0])
                 try await members.cluster.takeSnapshot(1)
                 try await ConformanceWrites.append(11...20, to: try members[0])
@@ -167,7 +167,7 @@ public struct RaftPlugConformance: Sendable {
                 try await ConformanceWrites.append(21...30, to: try members[2])
                 try await members.check(has: 1...30)
             },
-            plugCase(.snapshots, "a snapshot is written while calls go on, and a member starts from it") { members in
+            plugCase(.snapshots, "a snapshot is written during calls, and a member starts from it") { members in
                 let controller = try members[0]
                 try await withThrowingTaskGroup(of: Void.self) { group in
                     group.addTask { try await ConformanceWrites.append(1...60, to: controller) }

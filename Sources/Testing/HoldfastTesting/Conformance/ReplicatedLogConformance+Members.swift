@@ -63,7 +63,8 @@ extension ReplicatedLogConformance {
 
     var leading: [ConformanceCase] {
         [
-            logCase(.leadership, "one member leads at a time, and another one leads after it", logs: 3) { logs in
+            logCase(.leadership, "there is one leader at a time, and another member takes over after it", logs: 3) {
+                logs in
                 let active = Counter()
                 try await withThrowingTaskGroup(of: Void.self) { group in
                     for (number, log) in logs.enumerated() {
@@ -71,7 +72,7 @@ extension ReplicatedLogConformance {
                             try await log.lead(as: "member-\(number)") { leadership in
                                 let others = await active.enter()
                                 try demand(others, is: 0, "other leaders")
-                                try demand(leadership.member, is: "member-\(number)", "who leads")
+                                try demand(leadership.member, is: "member-\(number)", "the leader")
                                 _ = try await log.members()
                                 await active.leave()
                             }
@@ -90,7 +91,7 @@ extension ReplicatedLogConformance {
                     _ = try await log.propose(Self.bytes("held"), as: Self.id(1), while: leadership)
                     kept.withLock { $0 = leadership }
                 }
-                guard let old = kept.withLock({ $0 }) else { throw ConformanceFailure("nobody led") }
+                guard let old = kept.withLock({ $0 }) else { throw ConformanceFailure("no member was elected") }
                 let code = try await code {
                     _ = try await log.propose(Self.bytes("old"), as: Self.id(2), while: old)
                 }
@@ -103,7 +104,7 @@ extension ReplicatedLogConformance {
                 let log = logs[0]
                 let kept = Lock<Leadership?>(nil)
                 try await log.lead(as: "a") { leadership in kept.withLock { $0 = leadership } }
-                guard let old = kept.withLock({ $0 }) else { throw ConformanceFailure("nobody led") }
+                guard let old = kept.withLock({ $0 }) else { throw ConformanceFailure("no member was elected") }
                 try await log.lead(as: "a") { leadership in
                     try demand(leadership != old, "the leadership is the same")
                     let code = try await code { _ = try await log.propose([1], as: Self.id(1), while: old) }

@@ -7,7 +7,7 @@ extension ReplicatedLogConformance {
 
     var replicas: [ConformanceCase] {
         [
-            memberCase(.restarts, "a replica that starts again has its state, and takes calls") { member in
+            memberCase(.restarts, "a restarted replica keeps its state, and accepts calls") { member in
                 try await ConformanceWrites.append(1...5, to: member.controller)
                 for round in 1...3 {
                     try await member.restart()
@@ -19,7 +19,7 @@ extension ReplicatedLogConformance {
                     )
                 }
             },
-            memberCase(.snapshots, "an empty replica takes the newest snapshot, and one with a newer state takes none")
+            memberCase(.snapshots, "an empty replica installs the newest snapshot, and one with a newer state does not")
             {
                 member in
                 try await ConformanceWrites.append(1...5, to: member.controller)
@@ -32,7 +32,7 @@ extension ReplicatedLogConformance {
                 try await member.restart(empty: true)
                 try await ConformanceWrites.check(member.controller, has: 1...10, "the empty replica")
             },
-            memberCase(.outages, "calls end while the engine's leader changes, and each is executed once") { member in
+            memberCase(.outages, "calls complete across a leader change, and each is executed once") { member in
                 let controller = member.controller
                 try await withThrowingTaskGroup(of: Void.self) { group in
                     group.addTask { try await ConformanceWrites.append(1...60, to: controller) }

@@ -115,7 +115,7 @@ public struct ReplicatedLogConformance: Sendable {
         var entries: [LogEntry] = []
         for try await delivery in log.entries(after: index) {
             guard case .entries(let some) = delivery else {
-                throw ConformanceFailure("the log has forgotten: \(delivery)")
+                throw ConformanceFailure("the log reported trimmed entries: \(delivery)")
             }
             try demand(!some.isEmpty, "a delivery is empty")
             for entry in some where entry.index > entries.last?.index ?? index { entries.append(entry) }
@@ -252,7 +252,7 @@ public struct ReplicatedLogConformance: Sendable {
                 let code = try await code { for try await _ in logs[0].entries(after: 1 << 40) { break } }
                 try demand(code, is: .logWentBack, "the error")
             },
-            logCase(.entries, "a follower whose task is cancelled ends") { logs in
+            logCase(.entries, "a follower stops when its task is cancelled") { logs in
                 let log = logs[0]
                 let last = try await propose(1...2, to: log).last ?? 0
                 let task = Task {

@@ -101,13 +101,13 @@ extension StateMachineConformance {
                 try await inParts(large, order: [0, 2, 3], executed: 0)
                 try await inParts(large, order: [0, 2, 3, 1, 3], executed: 1)
             },
-            ConformanceCase(.parts, "parts belong to the state, and survive a restart") {
+            ConformanceCase(.parts, "staged parts are included in the state, and survive a restart") {
                 var log = ConformanceLog(commands)
                 let parts = log.parts(large, log.session, 70, count: 4)
                 let none = try await digest(of: log.entries)
                 for part in parts.dropLast() { log.add(part) }
                 let staged = try await digest(of: log.entries)
-                try demand(staged != none, "the parts do not belong to the state")
+                try demand(staged != none, "the staged parts are not included in the state")
                 try await withMachine(after: log.entries) { (machine, path) in
                     try await restart(&machine, at: path)
                     _ = try executed(try await machine.apply([log.add(parts[3])]))

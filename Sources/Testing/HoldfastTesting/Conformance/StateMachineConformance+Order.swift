@@ -15,7 +15,7 @@ extension StateMachineConformance {
                     try demand(machine.applied.index, is: log.last.index, "the applied index")
                 }
             },
-            ConformanceCase(.entries, "a result names its proposal") {
+            ConformanceCase(.entries, "a result carries the ID of its proposal") {
                 var log = ConformanceLog(commands)
                 let entry = log.add(commands.step)
                 try await withMachine { (machine, _) in
@@ -26,13 +26,13 @@ extension StateMachineConformance {
             },
             machineCase(.entries, "an empty batch changes nothing") { machine, log in
                 let before = try await machine.digest().digest
-                try demand(try await machine.apply([]).count, is: 0, "results of nothing")
+                try demand(try await machine.apply([]).count, is: 0, "the number of results")
                 try demand(try await machine.digest().digest, is: before, "the digest")
             },
-            ConformanceCase(.entries, "another command at the last index stops the machine") {
+            ConformanceCase(.entries, "a different command at the last index stops the machine") {
                 try await twoCommands(restarting: false)
             },
-            ConformanceCase(.entries, "another command at the last index stops the machine after a restart, too") {
+            ConformanceCase(.entries, "a different command at the last index stops the machine after a restart, too") {
                 try await twoCommands(restarting: true)
             },
             machineCase(.entries, "a stopped machine applies no entries, and reports the reason") { machine, log in
@@ -120,11 +120,11 @@ extension StateMachineConformance {
                     await found.close()
                     try demand(position.index, is: applied, "the index of the digest")
                     try demand(digest, is: digests[applied] ?? "none", "the state at index \(applied)")
-                    try demand(whole, is: try await self.digest(of: entries), "the state after the rest")
+                    try demand(whole, is: try await self.digest(of: entries), "the final state")
                 }
                 await machine.close()
             },
-            ConformanceCase(.repetition, "the term does not belong to the state") {
+            ConformanceCase(.repetition, "the term is not part of the state") {
                 let log = ConformanceLog(commands, steps: 1)
                 let other = log.entries.map { LogEntry(index: $0.index, term: $0.term + 7, command: $0.command) }
                 try demand(try await digest(of: other), is: try await digest(of: log.entries), "the digest")
@@ -135,7 +135,7 @@ extension StateMachineConformance {
                 try await withMachine(after: other) { (machine, path) in
                     try await restart(&machine, at: path)
                     let stored = AppliedPosition(index: log.last.index, term: 9)
-                    try demand(machine.applied, is: stored, "what is stored")
+                    try demand(machine.applied, is: stored, "the stored position")
                 }
             },
             machineCase(
@@ -144,10 +144,10 @@ extension StateMachineConformance {
             ) {
                 machine,
                 log in
-                try demand(try await machine.sync(), is: log.last.index, "what is synced")
+                try demand(try await machine.sync(), is: log.last.index, "the synced index")
                 let entry = log.add(commands.step)
                 _ = try await machine.apply([entry])
-                try demand(try await machine.sync(), is: entry.index, "what is synced")
+                try demand(try await machine.sync(), is: entry.index, "the synced index")
             },
         ]
     }

@@ -12,7 +12,7 @@ extension StateMachineConformance {
             ConformanceCase(.retries, "a command that is repeated after a restart is not executed again") {
                 try await repeatedCommand(restarting: true)
             },
-            machineCase(.retries, "a command that is twice in one batch is executed once") { machine, log in
+            machineCase(.retries, "a command that occurs twice in one batch is executed once") { machine, log in
                 let before = try await value(of: machine, &log)
                 let session = log.session
                 let entries = (0..<3).map { _ in log.add(commands.step, session, 60) }
@@ -93,7 +93,7 @@ extension StateMachineConformance {
                 try await apply([opened] + steps + [log.add(commands.step, session, 6, respondedBelow: 4)], to: machine)
                 let before = try await value(of: machine, &log)
                 let results = try await machine.apply([log.add(commands.step, session, 3)])
-                try demand(try outcome(results), is: .sessionExpired, "the outcome below")
+                try demand(try outcome(results), is: .sessionExpired, "the confirmed command's outcome")
                 let kept = try await machine.apply([log.add(commands.step, session, 4)])
                 _ = try executed(kept)
                 try demand(try await value(of: machine, &log), is: before, "the value")
@@ -117,14 +117,14 @@ extension StateMachineConformance {
                 let before = try await value(of: machine, &log)
                 let above = 1 + ReplicationLimits.sessionWindow
                 let refused = try await machine.apply([log.add(commands.step, session, above)])
-                try demand(try outcome(refused), is: .overloaded, "the outcome above")
+                try demand(try outcome(refused), is: .overloaded, "the outcome above the window")
                 try demand(try await value(of: machine, &log), is: before, "the value")
                 _ = try executed(try await machine.apply([log.add(commands.step, session, above - 1)]))
                 let room = try await machine.apply([log.add(commands.step, session, above, respondedBelow: 2)])
                 _ = try executed(room)
                 try demand(abs(try await value(of: machine, &log) - before), is: 2, "steps that were executed")
             },
-            machineCase(.retries, "with one session too many, the least recently used one ends for good") {
+            machineCase(.retries, "above the session limit, the least recently used session expires") {
                 machine,
                 log in
                 let (first, second) = (log.open(), log.open())
@@ -221,11 +221,11 @@ extension StateMachineConformance {
             // entry again.
             let found = try await machine.digest()
             await machine.close()
-            try demand(code != nil, "round \(round): it went on")
+            try demand(code != nil, "round \(round): the machine did not stop")
             if let expected { try demand(code, is: expected, "the error") }
-            try demand(found.position.index < bad.index, "round \(round): it is at \(found.position.index)")
+            try demand(found.position.index < bad.index, "round \(round): the index is \(found.position.index)")
             if round == 0, found.position.index == before.last?.index {
-                try demand(found.digest, is: whole, "the state before it")
+                try demand(found.digest, is: whole, "the state before the entry")
             }
         }
     }

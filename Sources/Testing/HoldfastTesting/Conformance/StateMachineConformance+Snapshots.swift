@@ -14,12 +14,12 @@ extension StateMachineConformance {
                     try demand(manifest.digest, is: digest, "the manifest's digest")
                     try demand(manifest.index, is: log.last.index, "the manifest's index")
                     try await withMachine { (machine, _) in
-                        try demand(try await machine.installSnapshot(from: path, manifest), "it was not taken")
+                        try demand(try await machine.installSnapshot(from: path, manifest), "it was not installed")
                         try demand(try await machine.digest().digest, is: digest, "the digest")
                         try demand(
                             machine.applied,
                             is: AppliedPosition(index: log.last.index, term: 1),
-                            "what is applied"
+                            "the applied position"
                         )
                     }
                 }
@@ -86,7 +86,7 @@ extension StateMachineConformance {
                 try await withMachine { (machine, place) in
                     for entries in [first, second] {
                         try await withSnapshot(of: entries) { (path, manifest) in
-                            try demand(try await machine.installSnapshot(from: path, manifest), "it was not taken")
+                            try demand(try await machine.installSnapshot(from: path, manifest), "it was not installed")
                             try await restart(&machine, at: place)
                             let found = try await machine.digest()
                             try demand(found.digest, is: manifest.digest, "the digest")
@@ -103,7 +103,10 @@ extension StateMachineConformance {
                     for entries in [before, log.entries] {
                         try await withMachine(after: entries) { (machine, _) in
                             let digest = try await machine.digest().digest
-                            try demand(try await !machine.installSnapshot(from: path, manifest), "it was taken")
+                            try demand(
+                                try await !machine.installSnapshot(from: path, manifest),
+                                "the snapshot was installed"
+                            )
                             try demand(try await machine.digest().digest, is: digest, "the digest")
                         }
                     }
@@ -168,9 +171,9 @@ extension StateMachineConformance {
                 try await withMachine(after: ConformanceLog(commands).entries) { (machine, path) in
                     try Data("mine".utf8).write(to: URL(fileURLWithPath: path + ".snapshot"))
                     let code = try await code { _ = try await machine.writeSnapshot(to: path + ".snapshot") }
-                    try demand(code != nil, "it was written")
+                    try demand(code != nil, "the existing file was overwritten")
                     let kept = try Data(contentsOf: URL(fileURLWithPath: path + ".snapshot"))
-                    try demand(kept, is: Data("mine".utf8), "what was there")
+                    try demand(kept, is: Data("mine".utf8), "the contents of the existing file")
                 }
             },
         ]
@@ -213,10 +216,10 @@ extension StateMachineConformance {
             try await withMachine(after: before) { (machine, _) in
                 let digest = try await machine.digest().digest
                 let code = try await code { try await machine.installSnapshot(from: path, changed) }
-                try demand(code != nil, "it was taken")
+                try demand(code != nil, "the snapshot was installed")
                 try demand(try await machine.digest().digest, is: digest, "the digest")
                 try await apply(log.entries, to: machine)
-                try demand(try await machine.digest().digest, is: whole, "the state after the rest")
+                try demand(try await machine.digest().digest, is: whole, "the final state")
             }
         }
     }

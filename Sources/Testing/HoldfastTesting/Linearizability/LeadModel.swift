@@ -56,8 +56,8 @@ public struct LeadModel: SequentialModel {
     ///   - primary: The acting primary before the first call.
     ///   - epoch: The epoch before the first call.
     public init(regions: [RegionID], primary: RegionID, epoch: UInt64 = 1) {
-        precondition(regions.count <= 64, "\(regions.count) regions, of at most 64")
-        precondition(regions.contains(primary), "'\(primary)' is no region of the deployment")
+        precondition(regions.count <= 64, "\(regions.count) regions exceed the limit of 64")
+        precondition(regions.contains(primary), "'\(primary)' is not a region of the deployment")
         self.regions = regions
         initial = State(epoch: epoch, candidates: Self.bit(of: primary, in: regions))
     }
@@ -137,7 +137,7 @@ public struct LeadModel: SequentialModel {
     /// The epoch and its acting primary as text.
     public func describe(_ state: State) -> String {
         let names = regions.filter { state.candidates & bit(of: $0) != 0 }.map(\.rawValue)
-        return "epoch \(state.epoch), led by \(names.joined(separator: " or "))"
+        return "epoch \(state.epoch), primary \(names.joined(separator: " or "))"
     }
 }
 
@@ -169,7 +169,7 @@ extension LeadModel.Call: CustomStringConvertible {
         switch self {
         case .promote(let failed, let epoch): "promote away from \(failed), \(Self.words(epoch))"
         case .switchover(let target, let epoch): "switch over to \(target), \(Self.words(epoch))"
-        case .read: "read the lead"
+        case .read: "read the primary"
         }
     }
 
@@ -180,8 +180,8 @@ extension LeadModel.Outcome: CustomStringConvertible {
     /// The outcome as text.
     public var description: String {
         switch self {
-        case .changed(let epoch, let primary): "epoch \(epoch) begins, led by \(primary)"
-        case .lead(let epoch, let primary): "epoch \(epoch), led by \(primary)"
+        case .changed(let epoch, let primary): "epoch \(epoch) begins, primary \(primary)"
+        case .lead(let epoch, let primary): "epoch \(epoch), primary \(primary)"
         case .staleEpoch(let epoch): "staleEpoch, it is \(epoch)"
         case .refused(let code): "refused, \(code)"
         }

@@ -89,7 +89,7 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
         let next = left.filter { history[indices[$0]].invoked <= end }.map { indices[$0] }
         let prefix = best.order.map { indices[$0] }
         let (prefixShown, blockingShown) = (8, 16)
-        var lines = ["state: \(model.describe(best.state))", "the last in order:"]
+        var lines = ["state: \(model.describe(best.state))", "the last operations linearized:"]
         lines += prefix.isEmpty ? ["  none"] : prefix.suffix(prefixShown).map { "  \(history[$0])" }
         lines.append("none of these can be next:")
         lines += next.prefix(blockingShown).map { "  \(history[$0])" }
@@ -127,7 +127,7 @@ public enum LinearizabilityVerdict: Sendable, Hashable, CustomStringConvertible 
         switch self {
         case .linearizable: "linearizable"
         case .violation(let violation): violation.description
-        case .undecided(let partition): "partition \(partition): not decided, the steps are used up"
+        case .undecided(let partition): "partition \(partition): undecided, the step limit was reached"
         }
     }
 }
@@ -149,6 +149,6 @@ public struct LinearizabilityViolation: Sendable, Hashable, CustomStringConverti
 
     /// The partition, the length of the prefix, and ``detail``.
     public var description: String {
-        "partition \(partition): an order of \(prefix.count) of \(operations) operations, and no further\n\(detail)"
+        "partition \(partition): only \(prefix.count) of \(operations) operations can be linearized\n\(detail)"
     }
 }
