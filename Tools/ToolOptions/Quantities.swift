@@ -32,7 +32,7 @@ package struct DurationArgument: ExpressibleByArgument, Sendable {
     }
 }
 
-/// A duration for an option that also takes a number without a unit, which then counts `unit` milliseconds.
+/// A duration that may also be given as a bare number, which is then multiplied by `unit` milliseconds.
 package struct NumberOrDuration<let unit: Int>: ExpressibleByArgument, Sendable {
     package var milliseconds: Int64
 
@@ -79,7 +79,7 @@ package enum Limit<Value: ExpressibleByArgument & Sendable>: ExpressibleByArgume
     package var most: Value? { if case .most(let value) = self { value } else { nil } }
 }
 
-/// Parses a whole number with its unit; nil where the text is something else, or the number too large.
+/// Parses a whole number followed by a unit; returns nil if the text is malformed or the product overflows.
 ///
 /// An empty unit name allows a number without a unit.
 private func quantity(_ text: String, _ units: [(name: String, factor: UInt64)]) -> UInt64? {

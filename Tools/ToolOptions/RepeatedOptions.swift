@@ -6,7 +6,7 @@ extension ParsableCommand {
     ///
     /// `arguments`: The command line from which this command was parsed.
     package func checkRepeatedOptions(in arguments: [String]) throws(ValidationError) {
-        // The parser accepts no separate value that begins with two dashes, so each such word is an option.
+        // The parser rejects a separate value that starts with two dashes, so every such word is an option.
         let words = arguments.prefix { $0 != "--" }
         var values: [String: Set<Substring>] = [:]
         for (word, next) in zip(words, words.dropFirst() + [""]) where word.hasPrefix("--") {

@@ -19,7 +19,7 @@ final class ConfigurationFile: Sendable {
         ]
     }
 
-    /// Those of the command line, and those of the last valid file.
+    /// The receivers from the command line, merged with those from the last valid version of the file.
     let receivers: Receivers
     private let path: String?
     private let given: [RegionID: Receiver]
@@ -37,7 +37,7 @@ final class ConfigurationFile: Sendable {
     /// The error of the last reload; nil if the file is valid and applied.
     var problem: String? { fault.withLock { $0 } }
 
-    /// Applies each valid change until the task is cancelled.
+    /// Polls the file and applies each valid change, until the task is cancelled.
     func follow(_ logger: Logger) async throws {
         guard let path else { return }
         var last = Result<[RegionID: Receiver], Fault>.success(receivers.current)
@@ -45,14 +45,14 @@ final class ConfigurationFile: Sendable {
             try await Task.sleep(for: .milliseconds(500))
             let now = Result { () throws(Fault) in try read(path) }
             defer { last = now }
-            // An editor may be writing the file, and a part of it can be valid. So wait until it reads the same twice.
+            // An editor may be writing the file, and a partial file can be valid. So wait until two reads agree.
             guard now == last else { continue }
             switch now {
             case .success(let new):
                 guard new != receivers.current || problem != nil else { continue }
                 receivers.current = new
                 fault.withLock { $0 = nil }
-                logger.notice("The node uses its changed configuration file", metadata: ["holdfast.path": "\(path)"])
+                logger.notice("Reloaded the configuration file", metadata: ["holdfast.path": "\(path)"])
             case .failure(let error):
                 let text = Self.message(error, path) + " The node keeps its old configuration."
                 guard fault.withLock({ exchange(&$0, with: text) }) != text else { continue }
@@ -69,29 +69,36 @@ final class ConfigurationFile: Sendable {
 
     private func read(_ path: String) throws(Fault) -> [RegionID: Receiver] {
         let text = try TextFile(reading: path).text
-        // The parser would take the text before a zero byte for the whole file.
-        guard !text.utf8.contains(0) else { throw Fault("it has a zero byte") }
+        // The parser would silently ignore everything after a NUL byte.
+        guard !text.utf8.contains(0) else { throw Fault("it contains a NUL byte") }
         let document: TOMLTable
         do {
             document = try TOMLTable(string: text)
         } catch {
-            // The parser's own message can quote a token.
+            // The parser's own message is not shown, because it can quote a secret from the file.
             let place = (error as? TOMLParseError).map {
                 " in line \($0.source.begin.line), column \($0.source.begin.column)"
             }
             throw Fault("it has a TOML syntax error\(place ?? "")")
         }
         if let other = document.keys.first(where: { $0 != "regions" }) {
-            throw Fault("'\(other)' is unknown; write a table [regions.NAME] for each region")
+            throw Fault("the key '\(other)' is unknown; write a table [regions.NAME] for each region")
         }
         guard let value = document["regions"] else { return given }
         guard let regions = value.table else { throw Fault("'regions' is not a table; write [regions.NAME]") }
         var all = given
         for name in regions.keys {
             guard let region = RegionID(utf8: name.utf8), let table = regions[name]?.table else {
-                throw Fault("'regions.\(name)' is not a table with the name of a region: 1 to 63 of A-Z a-z 0-9 . _ -")
+                throw Fault(
+                    """
+                    'regions.\(name)' must be a table whose name is a region name: 1 to 63 characters from A-Z a-z \
+                    0-9 . _ -
+                    """
+                )
             }
-            guard given[region] == nil else { throw Fault("--region names '\(name)' too; give it only once") }
+            guard given[region] == nil else {
+                throw Fault("region '\(name)' is also given with --region; define it in only one place")
+            }
             do throws(Fault) {
                 all[region] = try Self.receiver(table, in: FileSystem.parent(of: path))
             } catch {
@@ -101,7 +108,7 @@ final class ConfigurationFile: Sendable {
         return all
     }
 
-    /// `directory`: Where the files with relative paths are.
+    /// `directory`: The directory against which relative paths are resolved.
     private static func receiver(_ table: TOMLTable, in directory: String) throws(Fault) -> Receiver {
         guard let url = table["url"]?.string else { throw Fault("'url' is missing or not a string") }
         var receiver: Receiver
@@ -111,7 +118,10 @@ final class ConfigurationFile: Sendable {
         for key in table.keys where key != "url" && key != "headers" {
             guard let property = files[key] else {
                 throw Fault(
-                    "'\(key)' is unknown; known are url, headers, \(files.keys.sorted().joined(separator: ", "))"
+                    """
+                    the key '\(key)' is unknown; valid keys are url, headers, \
+                    \(files.keys.sorted().joined(separator: ", "))
+                    """
                 )
             }
             guard let file = table[key]?.string else { throw Fault("'\(key)' is not a string") }
@@ -119,11 +129,11 @@ final class ConfigurationFile: Sendable {
         }
         if let value = table["headers"] {
             guard let headers = value.table else {
-                throw Fault("'headers' is not a table; 'headers-file' names a file")
+                throw Fault("'headers' must be a table; to read headers from a file, use 'headers-file'")
             }
             for name in headers.keys {
                 guard let text = headers[name]?.string, HTTPHeader.isValid(name, text) else {
-                    throw Fault("a member of 'headers' is not a valid name with a string as its value")
+                    throw Fault("each entry of 'headers' must be a valid HTTP header with a string value")
                 }
                 receiver.headers[name] = text
             }

@@ -8,9 +8,9 @@ import ToolOptions
 @main struct HoldfastNode: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "holdfast-node",
-        abstract: "Serve a store over HTTP and send its queues: alone, or as a replica on etcd.",
+        abstract: "Serve a store over HTTP and deliver its queues, standalone or replicated on etcd.",
         discussion: """
-            Without a verb it runs a node: 'holdfast-node help run' has the options.
+            Without a subcommand, this runs a node. See 'holdfast-node help run' for the options.
 
             Examples:
               holdfast-node ./data --region eu=http://127.0.0.1:9001/writes
@@ -25,7 +25,8 @@ import ToolOptions
 
     static func main() async {
         let words = Array(CommandLine.arguments.dropFirst())
-        // The directory of a replica may have the same name as a subcommand. A local node needs './status' for that.
+        // A replica's directory may be named like a subcommand, since --etcd disambiguates it. A local node needs a
+        // path such as './status'.
         let isReplica = (try? Run.parse(words))?.replica.etcd != nil
         let arguments = isReplica ? ["run"] + words : words
         if let command = try? parseAsRoot(arguments) {
@@ -44,17 +45,20 @@ extension ExitCode {
     }
 }
 #else
-/// The program in a build without the HTTP server, which only says how to build it.
+/// A stub for builds without the `Server` trait, which only explains how to build the real program.
 @main struct HoldfastNode: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "holdfast-node",
-        abstract: "Serve a store over HTTP and send its queues: alone, or as a replica on etcd.",
+        abstract: "Serve a store over HTTP and deliver its queues, standalone or replicated on etcd.",
         version: programVersion
     )
 
     func run() throws {
         throw ValidationError(
-            "This was built without the server. Build it with: swift build --traits Server. For replicas, use --traits Etcd."
+            """
+            This build does not include the server. Rebuild with 'swift build --traits Server', or with '--traits \
+            Etcd' to run replicas.
+            """
         )
     }
 }

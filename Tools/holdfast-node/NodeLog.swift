@@ -4,8 +4,8 @@ import Logging
 
 /// Writes the log of a node to standard error.
 ///
-/// The log can contain answers of a receiver or of etcd. Their control characters are made printable, so that they
-/// cannot end a line or move the terminal's cursor.
+/// Log metadata can contain responses from a receiver or from etcd. Control characters in it are escaped, so that they
+/// cannot forge a log line or control the terminal.
 struct NodeLog: LogHandler {
     private var stream: StreamLogHandler
 

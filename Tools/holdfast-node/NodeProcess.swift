@@ -19,12 +19,12 @@ struct NodeProcess: Sendable {
     let endpoint: APIEndpoint
     let configuration: ConfigurationFile
     let deliveries: Deliveries
-    /// The files of the certificates that the node shows to its clients and to etcd.
+    /// The paths of the certificates that the node presents to its clients and to etcd.
     let certificates: [String]
     let logger: Logger
     let loop: any EventLoop = MultiThreadedEventLoopGroup.singleton.next()
 
-    /// The largest append that is parsed on the event loop, which takes a millisecond.
+    /// The largest append body that is parsed on the event loop; parsing that much takes about a millisecond.
     private static let shortBytesMax = 64 << 10
 
     var storeOptions: StoreOptions {
@@ -48,7 +48,7 @@ struct NodeProcess: Sendable {
         }
     }
 
-    /// Runs `body`, and then `close`; an error after the task was cancelled is no failure.
+    /// Runs `body`, and then `close` in any case; errors from `body` are ignored if the task was cancelled.
     func closing(_ close: () async -> Void, after body: () async throws -> Void) async throws {
         var failure: (any Error)?
         do { try await body() } catch { failure = Task.isCancelled ? nil : error }
@@ -83,7 +83,8 @@ struct NodeProcess: Sendable {
         server.admit = { request, head, channel in
             let tokens = credentials.tokens
             request.access = tokens?.access(head.headerFields[.authorization]) ?? .unrestricted
-            // A page of another site cannot know a token. So with tokens, a proxy on this machine may use any name.
+            // A cross-site page cannot know a token, so a valid token skips the browser checks. This also lets a local
+            // reverse proxy pass on any host name.
             if !request.access.hasValidToken {
                 try rules.check(head, isLocal: tokens == nil && channel.localAddress?.isLoopback ?? false)
             }
@@ -99,7 +100,7 @@ struct NodeProcess: Sendable {
         (state.exposure, state.credentialsProblem) = (endpoint.exposure, credentials.problem)
         state.configurationProblem = configuration.problem
         for path in certificates + configuration.receivers.current.values.compactMap(\.tls.certificatePath) {
-            // An unreadable file is reported where it is used. A chain expires with its first member.
+            // An unreadable file is reported where it is used. A chain expires when any of its certificates does.
             let chain = try? NIOSSLCertificate.fromPEMBytes(try TextFile(reading: path).pem)
             state.certificates[path] = chain?.map { Int64($0.notValidAfter) }.min()
         }

@@ -15,7 +15,7 @@ struct RegionOptions: ParsableArguments {
     @Option(
         name: .customLong("region-headers"),
         help: ArgumentHelp(
-            "A file with more headers for a region, such as a token, one 'Name: value' per line.",
+            "A file of extra HTTP headers for a region, such as a token, with one 'Name: value' per line.",
             valueName: "name=file"
         )
     )
@@ -23,7 +23,10 @@ struct RegionOptions: ParsableArguments {
     @Option(
         name: .customLong("region-authority"),
         help: ArgumentHelp(
-            "The PEM file of the authority that signed a region's certificate (default: SSL_CERT_FILE, or the system's).",
+            """
+            The PEM file of the certificate authority that signed a region's certificate (default: SSL_CERT_FILE, \
+            or the system's trust store).
+            """,
             valueName: "name=file"
         )
     )
@@ -35,7 +38,7 @@ struct RegionOptions: ParsableArguments {
     var certificates: [String] = []
     @Option(
         name: .customLong("region-key"),
-        help: ArgumentHelp("The PEM file of that certificate's key (default: the same file).", valueName: "name=file")
+        help: ArgumentHelp("The PEM file of the private key (default: the certificate's file).", valueName: "name=file")
     )
     var keys: [String] = []
 
@@ -46,7 +49,7 @@ struct RegionOptions: ParsableArguments {
             do throws(HTTPAddress.Fault) {
                 receivers[region] = Receiver(try HTTPAddress(url))
             } catch {
-                throw ValidationError("Region '\(region)' cannot be sent to at the URL of --region: \(error).")
+                throw ValidationError("The --region URL for region '\(region)' is invalid: \(error).")
             }
         }
         let files: [(String, [String], WritableKeyPath<Receiver, String?>)] = [
@@ -56,7 +59,7 @@ struct RegionOptions: ParsableArguments {
         for (option, values, property) in files {
             for (region, path) in try Self.byRegion(values, option, "eu=FILE") {
                 guard receivers[region] != nil else {
-                    throw ValidationError("\(option) names region '\(region)', for which no --region gives a URL.")
+                    throw ValidationError("\(option) refers to region '\(region)', which has no --region option.")
                 }
                 receivers[region]?[keyPath: property] = path
             }
@@ -79,7 +82,7 @@ struct RegionOptions: ParsableArguments {
             // The message does not repeat the text, which can contain a password.
             guard parts.count == 2, let region = RegionID(utf8: parts[0].trimmingWhitespace.utf8) else {
                 throw ValidationError(
-                    "A value of \(option) is not a region's name, '=' and a value, such as \(example)."
+                    "\(option) takes a region name, '=' and a value, such as \(example)."
                 )
             }
             guard values.updateValue(String(parts[1]), forKey: region).map({ $0 == parts[1] }) ?? true else {

@@ -11,14 +11,16 @@ import UnixSignals
 /// Runs a node with an HTTP API: on a local store, or as a replica.
 struct Run: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Run a node until SIGTERM. This is the default verb.",
+        abstract: "Run a node until SIGTERM.",
         discussion: """
-            Without --etcd, the node serves the store in the directory; the first POST /configure creates one if there is \
-            none. With --etcd, it is one of several replicas, and the leading one sends. The queues are sent to the \
-            regions that --region or --config names. After SIGTERM the node writes everything to the disk, and ends.
+            Without --etcd, the node serves the local store in the directory. If there is none, the first POST \
+            /configure creates it. With --etcd, the node is one of several replicas, and only the leader delivers the \
+            queues. Each queue is delivered to the URL that --region or --config gives for its region. On SIGTERM, the \
+            node flushes everything to disk and exits.
 
-            Beyond this machine, give the HTTP API a certificate and tokens. Otherwise everyone who reaches it can change \
-            everything. Files that change are read again without a restart.
+            If other machines can reach the HTTP API, protect it with a certificate and tokens. Otherwise, anyone who \
+            can connect has full access. Certificate, token and configuration files are reloaded when they change, \
+            without a restart.
 
             Examples:
               holdfast-node ./data --region eu=http://127.0.0.1:9001/writes
@@ -29,9 +31,11 @@ struct Run: AsyncParsableCommand {
 
     @Argument(help: "The node's directory; created if it is missing.", completion: .directory)
     var directory: String
-    @Option(help: "The node's name. A replica needs one, and must keep it after a restart (default: local).")
+    @Option(
+        help: "The node's name. A replica requires a unique name that stays the same across restarts (default: local)."
+    )
     var name: String?
-    @Option(help: "The address or name, and the port, on which the HTTP API listens.")
+    @Option(help: "The HOST:PORT on which the HTTP API listens.")
     var listen = "127.0.0.1:7001"
     @Option(help: "The URL, or HOST:PORT, at which other machines reach the HTTP API (default: --listen).")
     var advertise: String?
@@ -40,11 +44,11 @@ struct Run: AsyncParsableCommand {
         completion: .file()
     )
     var config: String?
-    @OptionGroup(title: "The regions (each option can be repeated)")
+    @OptionGroup(title: "Regions (each option can be repeated)")
     var regions: RegionOptions
-    @OptionGroup(title: "The HTTP API")
+    @OptionGroup(title: "TLS and tokens of the HTTP API")
     var credentials: CredentialOptions
-    @OptionGroup(title: "The HTTP API's clients")
+    @OptionGroup(title: "Clients of the HTTP API")
     var clients: ClientOptions
     @OptionGroup(title: "Replicas")
     var replica: EtcdOptions
@@ -71,9 +75,11 @@ struct Run: AsyncParsableCommand {
     private func node() throws -> NodeProcess {
         guard name != nil || replica.etcd == nil else { throw ValidationError("A replica needs --name.") }
         let name = name ?? "local"
-        // A name has the same rules as that of a region.
+        // Node names follow the same rules as region names.
         guard RegionID(utf8: name.utf8) != nil else {
-            throw ValidationError("'\(printable(name))' is not a valid --name: use 1 to 63 of A-Z a-z 0-9 . _ -")
+            throw ValidationError(
+                "'\(printable(name))' is not a valid --name: use 1 to 63 characters from A-Z a-z 0-9 . _ -"
+            )
         }
         try checkDirectory()
         var logger = Logger(label: "holdfast-node") { NodeLog(label: $0) }
@@ -81,7 +87,10 @@ struct Run: AsyncParsableCommand {
         let endpoint = try APIEndpoint(listen, advertise: advertise, credentials, clients)
         if let exposure = endpoint.exposure {
             logger.warning(
-                "Other machines reach the HTTP API; give it a certificate and tokens: see 'Run on etcd'",
+                """
+                Other machines reach the HTTP API, which is not fully protected; give it a certificate and tokens \
+                (see Documentation/RunOnEtcd.md)
+                """,
                 metadata: ["holdfast.http": "\(listen)", "holdfast.exposure": "\(exposure)"]
             )
         }
@@ -98,11 +107,12 @@ struct Run: AsyncParsableCommand {
         )
     }
 
-    /// Refuses a directory of the other kind of node, because a second store beside the first would hide its writes.
+    /// Rejects a replica's directory for a local node and vice versa, because a second store would hide the writes in
+    /// the first.
     private func checkDirectory() throws {
         let shown = printable(directory)
         guard !directory.isEmpty else {
-            throw ValidationError("The directory has no name: give a path, such as ./data.")
+            throw ValidationError("The directory argument is empty. Give a path, such as ./data.")
         }
         if replica.etcd == nil, ["/replica", "/CURRENT"].contains(where: { FileSystem.exists(directory + $0) }) {
             throw ValidationError("'\(shown)' belongs to a replica. Add --etcd and --name, or use another directory.")
@@ -111,8 +121,11 @@ struct Run: AsyncParsableCommand {
             !FileSystem.exists(directory + "/replica")
         {
             throw ValidationError(
-                "'\(shown)' has a local store, whose writes a replica would not send. Leave out --etcd, or move the store "
-                    + "into a new cluster: holdfast-node restore '\(shown)' --to NEW --etcd \(printable(replica.etcd ?? ""))"
+                """
+                '\(shown)' has a local store, whose writes a replica would not deliver. Omit --etcd, or migrate \
+                the store into a new cluster: holdfast-node restore '\(shown)' --to NEW --etcd \
+                \(printable(replica.etcd ?? ""))
+                """
             )
         }
     }
@@ -142,7 +155,7 @@ struct Run: AsyncParsableCommand {
         try await node.runReplica(endpoints, replica, retention)
         #else
         throw ValidationError(
-            "This was built without etcd, so it cannot use '\(printable(endpoints))'. Build it with --traits Etcd."
+            "This build has no etcd support, so it cannot use '\(printable(endpoints))'. Rebuild with --traits Etcd."
         )
         #endif
     }

@@ -9,9 +9,10 @@ import ServerAPI
 /// Shows all replicas, all regions, the problems, and the next command for each problem.
 struct Status: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Show the leader, each replica's lag, each region's queue, and what to do.",
+        abstract: "Show the replicas, the queues and any problems.",
         discussion: """
-            Any replica can be asked. Each thing that needs somebody has its next command below it.
+            You can query any replica. Each problem that needs an operator is followed by the command or action to \
+            take next.
 
             Example:
               holdfast-node status --node http://10.0.0.1:7001
@@ -22,12 +23,12 @@ struct Status: AsyncParsableCommand {
         case table, json
     }
 
-    @Option(help: ArgumentHelp("The HTTP API of a replica.", valueName: "url"))
+    @Option(help: ArgumentHelp("The URL of a node's HTTP API.", valueName: "url"))
     var node = "http://127.0.0.1:7001"
     @Option(help: "table or json (default: table on a terminal, otherwise json).")
     var format: Format?
 
-    @OptionGroup(title: "For a replica with TLS or tokens")
+    @OptionGroup(title: "For a node with TLS or tokens")
     var credentials: CredentialOptions
 
     private static let answerMilliseconds: Int64 = 15_000
@@ -43,7 +44,10 @@ struct Status: AsyncParsableCommand {
             let status = try? JSONDecoder().decode(ClusterStatus.self, from: Data(answer))
         else {
             throw Self.failure(
-                "\(address) did not return a status. It is not a holdfast-node, or an older version."
+                """
+                \(address) did not return a valid status. Either it is not a holdfast-node, or it runs an older \
+                version.
+                """
             )
         }
         let problems = status.problems(address)
@@ -68,12 +72,12 @@ struct Status: AsyncParsableCommand {
             answer = try await client.read(url, atMost: Self.answerMilliseconds)
         } catch {
             throw Self.failure(
-                "\(address) does not answer: \(error). Ask another replica, and check whether this one runs."
+                "\(address) did not respond: \(error). Check that the node is running, or query another replica."
             )
         }
         guard answer.status == 200 else {
             let text = String(decoding: answer.body.prefix(500), as: UTF8.self)
-            throw Self.failure("\(address) answers \(answer.status): \(text)")
+            throw Self.failure("\(address) responded with HTTP status \(answer.status): \(text)")
         }
         return answer.body
     }

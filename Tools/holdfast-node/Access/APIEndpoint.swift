@@ -5,26 +5,29 @@ import HTTPTransport
 import TextFormats
 import ToolOptions
 
-/// The options for the clients of the HTTP API.
+/// The options that authenticate and limit the clients of the HTTP API.
 struct ClientOptions: ParsableArguments {
     @Option(
         name: .customLong("http-clients"),
-        help: "The PEM file of the authority that signs clients' certificates; clients without one are refused."
+        help: "Require client certificates that are signed by the certificate authority in this PEM file."
     )
     var authority: String?
-    @Option(name: .customLong("http-connections"), help: "The most connections to the HTTP API.")
+    @Option(name: .customLong("http-connections"), help: "The maximum number of open connections to the HTTP API.")
     var connections = APILimits().connections
-    @Option(name: .customLong("http-bodies"), help: "The most bytes of all requests in memory.")
+    @Option(
+        name: .customLong("http-bodies"),
+        help: "The maximum total size of the request bodies that are held in memory."
+    )
     var bodyBytes = ByteCount(UInt64(APILimits().bodyBytes))
     @Option(
         name: .customLong("http-stall"),
-        help: "Refuse a request after this time without new bytes; without a unit, in seconds."
+        help: "Reject a request if no data arrives for this long. A bare number means seconds."
     )
     var stall = NumberOrDuration<1000>(milliseconds: Int64(APILimits().stallSeconds) * 1000)
 
     func validate() throws {
         guard connections > 0, bodyBytes.bytes > 0, stall.milliseconds > 0 else {
-            throw ValidationError("--http-connections, --http-bodies and --http-stall must be more than 0.")
+            throw ValidationError("--http-connections, --http-bodies and --http-stall must be greater than 0.")
         }
     }
 
@@ -34,14 +37,14 @@ struct ClientOptions: ParsableArguments {
     }
 }
 
-/// Where a node serves its HTTP API, and to whom.
+/// The address, credentials and limits with which a node serves its HTTP API.
 struct APIEndpoint: Sendable {
     let address: ListenAddress
     /// The URL at which other replicas reach it.
     let base: String
     let credentials: Credentials
     let limits: APILimits
-    /// What strangers can do, if the API is not limited to this machine; nil if nothing.
+    /// A warning if the API listens beyond loopback without both TLS and authentication; nil otherwise.
     let exposure: String?
 
     /// `advertise`: A URL, or `HOST:PORT`; nil for the address itself.
@@ -63,7 +66,7 @@ struct APIEndpoint: Sendable {
     static func exposure(_ isEncrypted: Bool, _ isGuarded: Bool) -> String? {
         switch (isEncrypted, isGuarded) {
         case (true, true): nil
-        case (false, true): "It has no TLS: whoever can read the network's traffic gets the tokens and all writes."
+        case (false, true): "It has no TLS: anyone who can capture network traffic can read the tokens and all writes."
         case (true, false): "It needs no token: everyone who reaches it can read and change everything."
         case (false, false):
             "It has no TLS and needs no token: everyone who reaches it can read and change everything."
@@ -75,11 +78,11 @@ struct APIEndpoint: Sendable {
         do throws(HTTPAddress.Fault) {
             return try HTTPAddress(text).text.withoutFinalSlashes
         } catch {
-            throw ValidationError("--advertise '\(printable(text))' cannot be reached: \(error).")
+            throw ValidationError("--advertise '\(printable(text))' is not a usable URL: \(error).")
         }
     }
 
-    /// The hosts of its addresses.
+    /// The host names of the listen address and the advertised URL.
     var names: [String] { [address.host, URL(string: base).map { ListenAddress.host(of: $0) } ?? ""] }
 }
 

@@ -4,12 +4,13 @@ import HTTPTypes
 import Hummingbird
 import ServerAPI
 
-/// Refuses requests that a web page made a browser send.
+/// Protects against cross-site request forgery and DNS rebinding.
 ///
-/// A page can send requests to every address that the browser reaches, and the browser then names the page's origin. If
-/// the owner of the page lets its name lead to this machine, the origin looks right, but the host is not this replica's.
+/// A web page can make a browser send requests to any address that the browser can reach. Such a request carries the
+/// page's `Origin` header, so it is rejected if that differs from the `Host` header. With DNS rebinding, the page's own
+/// name resolves to this machine and the two headers match, so the host must also be one of this node's names.
 struct BrowserRules: Sendable {
-    /// The names of this replica, besides addresses and `localhost`.
+    /// The host names of this node, in addition to IP addresses and `localhost`.
     private let names: Set<String>
 
     /// `names`: The hosts in this replica's addresses.
@@ -20,22 +21,28 @@ struct BrowserRules: Sendable {
 
     /// Throws ``BadRequest`` if the request comes from a page of another site.
     ///
-    /// `isLocal`: Whether the client is on this machine. Other clients may use any name, such as that of a load balancer.
+    /// `isLocal`: Whether the client is on this machine. Remote clients may use any host name, such as that of a load
+    /// balancer.
     func check(_ head: HTTPRequest, isLocal: @autoclosure () -> Bool) throws {
         let authority = (head.authority ?? "").lowercased()
         if let origin = head.headerFields[.origin]?.lowercased(), origin != "http://" + authority,
             origin != "https://" + authority
         {
             throw BadRequest(
-                "A page of '\(origin)' may not use this replica. Nothing was changed. Send requests without 'Origin'.",
+                """
+                Cross-origin requests from '\(origin)' are not allowed. Nothing was changed. Send the request \
+                without an 'Origin' header.
+                """,
                 403,
                 "foreignOrigin"
             )
         }
         guard !isOwn(authority), isLocal() else { return }
         throw BadRequest(
-            "'\(authority)' is not this replica. Nothing was changed. Use its address, 'localhost', this machine's host "
-                + "name, or the host of --advertise.",
+            """
+            The host '\(authority)' is not a name of this node. Nothing was changed. Use the node's IP address, \
+            'localhost', this machine's host name, or the host in --advertise.
+            """,
             403,
             "foreignHost"
         )
@@ -43,7 +50,7 @@ struct BrowserRules: Sendable {
 
     private func isOwn(_ authority: String) -> Bool {
         let host = authority.prefix { $0 != ":" }
-        // No name begins with a bracket, or consists of digits and dots.
+        // An IP address cannot be rebound. IPv6 starts with a bracket, and IPv4 consists of digits and dots.
         if authority.hasPrefix("[") || host.allSatisfy({ $0 == "." || ("0"..."9").contains($0) }) { return true }
         return host == "localhost" || host.hasSuffix(".localhost") || names.contains(String(host))
     }

@@ -6,12 +6,15 @@ import Platform
 import TextFormats
 import ServerAPI
 
-/// The files with which a process uses the HTTP API of replicas.
+/// The certificate and token files of the HTTP API, for both its server and its clients.
 struct CredentialOptions: ParsableArguments {
     @Option(
         name: .customLong("http-authority"),
         help:
-            "The PEM file of the authority that signed the replicas' certificates (default: SSL_CERT_FILE, or the system's)."
+            """
+            The PEM file of the certificate authority that signed the nodes' certificates (default: SSL_CERT_FILE, \
+            or the system's trust store).
+            """
     )
     var authority: String?
     @Option(
@@ -19,11 +22,11 @@ struct CredentialOptions: ParsableArguments {
         help: "The PEM file of this process's certificate for the HTTP API, with its chain."
     )
     var certificate: String?
-    @Option(name: .customLong("http-key"), help: "The PEM file of that certificate's key.")
+    @Option(name: .customLong("http-key"), help: "The PEM file of the private key for --http-certificate.")
     var key: String?
     @Option(
         name: .customLong("http-tokens"),
-        help: "The file of the HTTP API's tokens: lines of a role (read, write or operate) and a token."
+        help: "A file of bearer tokens. Each line has a role (read, write or operate) and a token."
     )
     var tokens: String?
 
@@ -43,13 +46,13 @@ final class Credentials: Sendable {
     }
 
     private struct Content: Sendable {
-        /// The files of ``server``.
+        /// The files from which ``server`` was built.
         var files: TLSFiles
-        /// For the clients of this process; nil without TLS.
+        /// The TLS context for incoming connections; nil without TLS.
         var server: NIOSSLContext?
         /// Why other replicas cannot connect to ``server``, although other clients may.
         var peerProblem: String?
-        /// Why the present TLS files are not in use.
+        /// Why the TLS files that are on disk now were rejected.
         var filesProblem: String?
         /// Nil if clients need no token.
         var tokens: Tokens?
@@ -81,7 +84,7 @@ final class Credentials: Sendable {
         self.content = Lock(content)
     }
 
-    /// For the next client; nil without TLS.
+    /// The TLS context for the next incoming connection; nil without TLS.
     var server: NIOSSLContext? { content.withLock { $0.server } }
     /// Nil if clients need no token.
     var tokens: Tokens? { content.withLock { $0.tokens } }
@@ -107,9 +110,10 @@ final class Credentials: Sendable {
 
     // MARK: Reloading
 
-    /// Uses changed files, until the task is cancelled.
+    /// Polls the files and reloads those that have changed, until the task is cancelled.
     ///
-    /// The tokens are independent of the certificates, so that no invalid certificate keeps a revoked token in use.
+    /// Tokens are reloaded independently of certificates, so that an invalid certificate cannot keep a revoked token in
+    /// use.
     func follow(_ logger: Logger) async throws {
         guard !paths.isEmpty || tokensPath != nil else { return }
         var seen = (files: content.withLock { $0.files }, tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
@@ -120,15 +124,15 @@ final class Credentials: Sendable {
             guard now != seen else { continue }
             if now.files != seen.files { reload(now.files) }
             seen = now
-            if problem == nil { logger.notice("The HTTP API uses its changed certificates and tokens") }
+            if problem == nil { logger.notice("Reloaded the certificates and tokens of the HTTP API") }
             logProblem(logger)
         }
     }
 
-    /// Uses the valid lines even if another one is invalid, since the edit may have revoked a token.
+    /// Applies the valid lines even if others are invalid, because the edit may have revoked a token.
     private func reloadTokens() {
         let (tokens, problem) = Self.readTokens(tokensPath, replacing: self.tokens)
-        let effect = tokens == nil ? "The replica keeps its old tokens." : "The replica uses the other lines."
+        let effect = tokens == nil ? "The node keeps its previous tokens." : "The node uses the remaining lines."
         content.withLock { ($0.tokens, $0.tokensProblem) = (tokens ?? $0.tokens, problem.map { "\($0) \(effect)" }) }
     }
 
@@ -138,7 +142,7 @@ final class Credentials: Sendable {
             let (server, problem) = try files.verifiedServer(as: host ?? "")
             content.withLock { ($0.files, $0.server, $0.peerProblem, $0.filesProblem) = (files, server, problem, nil) }
         } catch {
-            content.withLock { $0.filesProblem = "\(error) The replica keeps its old certificates." }
+            content.withLock { $0.filesProblem = "\(error) The node keeps its previous certificates." }
         }
     }
 

@@ -7,9 +7,9 @@ import NIOSSL
 import Platform
 import ServerAPI
 
-/// Reads from the HTTP API of replicas.
+/// An HTTP client for `GET` requests to other nodes.
 struct ReplicaClient: Sendable {
-    /// Why there is no complete answer.
+    /// The reason why no complete response was received.
     struct Failure: Error, CustomStringConvertible {
         var description: String
     }
@@ -17,12 +17,12 @@ struct ReplicaClient: Sendable {
     private typealias Connection = NIOAsyncChannel<HTTPClientResponsePart, HTTPClientRequestPart>
 
     private static let connectTimeout = TimeAmount.seconds(10)
-    /// How long a replica may take for the next part of its answer.
+    /// The read timeout between two parts of a response.
     private static let silenceTimeout = TimeAmount.seconds(60)
 
     let credentials: Credentials
 
-    /// Returns the status and the body of a complete answer.
+    /// Returns the status code and the complete body of the response.
     func read(_ url: URL, atMost milliseconds: Int64) async throws(Failure) -> (status: Int, body: [UInt8]) {
         let answer = await within(milliseconds) { () -> Result<(status: Int, body: [UInt8]), Failure>? in
             var body: [UInt8] = []
@@ -33,18 +33,18 @@ struct ReplicaClient: Sendable {
                 return .failure(error)
             }
         }
-        guard let answer else { throw Failure(description: "no answer within \(milliseconds / 1000) seconds") }
+        guard let answer else { throw Failure(description: "no response within \(milliseconds / 1000) seconds") }
         return try answer.get()
     }
 
-    /// Hands each part of an answer's body to `take`, and returns the status.
+    /// Streams the response body to `take`, and returns the status code.
     func get(_ url: URL, _ take: (ByteBuffer) throws -> Void) async throws(Failure) -> Int {
         do {
             // Writing the parts to a file blocks, so leave the caller's event loop.
             return try await withTaskExecutorPreference(globalConcurrentExecutor) {
                 try await connect(url).executeThenClose { inbound, outbound in
                     let request: [HTTPClientRequestPart] = [.head(head(url)), .end(nil)]
-                    // If this fails, reading tells why.
+                    // If the write fails, the read below reports the cause.
                     try? await outbound.write(contentsOf: request)
                     var status = 0
                     for try await part in inbound {
@@ -54,7 +54,7 @@ struct ReplicaClient: Sendable {
                         case .end: return status
                         }
                     }
-                    throw Failure(description: "the connection was closed before the end of the answer")
+                    throw Failure(description: "the connection was closed before the response was complete")
                 }
             }
         } catch {
@@ -80,7 +80,7 @@ struct ReplicaClient: Sendable {
     private func connect(_ url: URL) async throws -> Connection {
         let host = ListenAddress.host(of: url)
         let context = url.scheme?.lowercased() == "https" ? try credentials.client() : nil
-        // An address cannot be sent as the server's name; the certificate is compared with it all the same.
+        // SNI does not allow an IP address. The certificate is still verified against that address.
         let name = (try? SocketAddress(ipAddress: host, port: 0)) == nil ? host : nil
         return try await ClientBootstrap(group: MultiThreadedEventLoopGroup.singleton)
             .connectTimeout(Self.connectTimeout)
@@ -98,7 +98,7 @@ struct ReplicaClient: Sendable {
             }
     }
 
-    /// Ends a connection on which nothing arrives.
+    /// Closes the connection when the read timeout expires.
     private final class SilenceHandler: ChannelInboundHandler {
         typealias InboundIn = HTTPClientResponsePart
 
@@ -111,16 +111,16 @@ struct ReplicaClient: Sendable {
 
     // MARK: Errors
 
-    /// What the errors of TLS mean.
+    /// Explanations for common TLS and HTTP errors, keyed by a fragment of the error's text.
     private static let meanings = [
         (
             "CERTIFICATE_VERIFY_FAILED",
             "its certificate is not signed by the authority of --http-authority, or has expired"
         ),
-        ("failedToValidateHostname", "its certificate does not name this host"),
-        ("CERTIFICATE_REQUIRED", "it needs a certificate: give --http-certificate and --http-key"),
-        ("WRONG_VERSION_NUMBER", "it has no TLS: use http:// instead of https://"),
-        ("HTTPParserError", "it does not speak HTTP: it may need https:// instead of http://"),
+        ("failedToValidateHostname", "its certificate is not valid for this host name"),
+        ("CERTIFICATE_REQUIRED", "it requires a client certificate: pass --http-certificate and --http-key"),
+        ("WRONG_VERSION_NUMBER", "it does not use TLS: use http:// instead of https://"),
+        ("HTTPParserError", "its response is not HTTP: it may need https:// instead of http://"),
     ]
 
     private static func failure(_ error: any Error) -> Failure {
@@ -129,7 +129,7 @@ struct ReplicaClient: Sendable {
         case let error as Credentials.Fault: return Failure(description: "\(error)")
         case let error as NIOConnectionError:
             guard let first = error.connectionErrors.first?.error else {
-                return Failure(description: "the name '\(error.host)' is unknown")
+                return Failure(description: "the host name '\(error.host)' cannot be resolved")
             }
             return failure(first)
         case let error as IOError: return Failure(description: errorText(error.errnoCode))

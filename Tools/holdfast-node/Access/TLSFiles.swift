@@ -5,7 +5,7 @@ import NIOSSL
 import Platform
 import TextFormats
 
-/// The content of the certificate and key files of the HTTP API at one moment.
+/// A snapshot of the contents of the HTTP API's certificate and key files.
 struct TLSFiles: Sendable, Equatable {
     typealias Fault = Credentials.Fault
 
@@ -34,11 +34,13 @@ struct TLSFiles: Sendable, Equatable {
         return try context(configuration)
     }
 
-    /// The settings for the clients of this replica, after a handshake with its own client; nil without TLS.
+    /// Builds the server's TLS context, and tests it with in-memory handshakes against this node's own client.
     ///
     /// Replicas fetch snapshots from each other with that client, which accepts fewer certificates than curl does.
+    /// Without the test, such a certificate would only fail once a replica needs a snapshot.
     ///
-    /// - Returns: The settings, and why other replicas cannot connect if the files still serve other clients.
+    /// - Returns: The context, which is nil without TLS, and a warning if other replicas cannot connect although other
+    ///   clients can.
     /// - Throws: If the certificate is unusable, or `--http-authority` does not accept it.
     func verifiedServer(as host: String) throws(Fault) -> (NIOSSLContext?, problem: String?) {
         let clients = try certificates("--http-clients")
@@ -49,26 +51,37 @@ struct TLSFiles: Sendable, Equatable {
         let name = "the certificate '\(paths["--http-certificate"] ?? "")'"
         if let error = Self.handshake(try client(verifying: .none), open, host) {
             throw Fault(
-                "Replicas cannot use \(name). Its key must be RSA, or ECDSA with P-256 or P-384; Ed25519 and P-521 do not "
-                    + "work. The handshake failed with: \(error)"
+                """
+                Replicas cannot use \(name). Its key must be RSA, or ECDSA with P-256 or P-384; Ed25519 and P-521 \
+                are not supported. The handshake failed with: \(error)
+                """
             )
         }
         let problem: String?
         if Self.handshake(try client(verifying: .noHostnameVerification), open, host) != nil {
             guard let authority = paths["--http-authority"] else {
                 return (
-                    server, Self.unreachable("no authority of the system has signed \(name). Give --http-authority")
+                    server,
+                    Self.unreachable(
+                        "\(name) is not signed by an authority in the system's trust store. Pass --http-authority"
+                    )
                 )
             }
             throw Fault(
-                "The authority '\(authority)' does not accept \(name). That file needs the root certificate, not only an "
-                    + "intermediate one. The certificate must be valid now, allow serverAuth, and be followed by its chain."
+                """
+                The authority '\(authority)' does not accept \(name). That file must contain the root certificate, \
+                not only an intermediate one. The certificate must be currently valid, allow serverAuth, and be \
+                followed by its chain.
+                """
             )
         } else if Self.handshake(try client(), open, host) != nil {
-            problem = "\(name) does not name the host '\(host)'. Add the name to it, or change --advertise"
+            problem = "\(name) is not valid for the host '\(host)'. Add that name to it, or change --advertise"
         } else if Self.handshake(try client(), server, host) != nil {
             problem =
-                "--http-clients does not accept \(name) from a client. It needs that authority's signature, and clientAuth"
+                """
+                --http-clients does not accept \(name) as a client certificate. It must be signed by that \
+                authority, and allow clientAuth
+                """
         } else {
             problem = nil
         }
@@ -76,36 +89,36 @@ struct TLSFiles: Sendable, Equatable {
     }
 
     private static func unreachable(_ reason: String) -> String {
-        "Replicas with these files cannot fetch snapshots from this one: \(reason)."
+        "Other replicas that use the same TLS files cannot fetch snapshots from this one: \(reason)."
     }
 
     private func server(clients: [NIOSSLCertificate]?) throws(Fault) -> NIOSSLContext? {
         guard let (chain, key) = try identity() else { return nil }
         var configuration = TLSConfiguration.makeServerConfiguration(certificateChain: chain, privateKey: key)
         configuration.minimumTLSVersion = .tlsv12
-        // A client that does not end its connection must not delay the end of the process.
+        // A client that does not complete the TLS shutdown must not delay the exit of the process.
         configuration.shutdownTimeout = .seconds(1)
         if let clients {
-            // Clients have no fixed address, so only the authority counts.
+            // Clients have no fixed address, so only the signature of the authority is verified.
             configuration.certificateVerification = .noHostnameVerification
             configuration.trustRoots = .certificates(clients)
         }
         return try context(configuration)
     }
 
-    /// Connects a client to a server in memory; returns the error of either side.
+    /// Performs a TLS handshake in memory; returns the error of either side, or nil on success.
     private static func handshake(_ client: NIOSSLContext, _ server: NIOSSLContext, _ host: String) -> (any Error)? {
         let (near, far) = (EmbeddedChannel(), EmbeddedChannel())
         defer {
             for channel in [near, far] {
                 channel.close(promise: nil)
-                // Nobody answers the closing of TLS, so let its timeout expire.
+                // No peer responds to the close_notify alert, so let the shutdown timeout expire.
                 channel.embeddedEventLoop.advanceTime(by: .minutes(1))
                 _ = try? channel.finish(acceptAlreadyClosed: true)
             }
         }
         do {
-            // An address is not sent as the server's name; the certificate is compared with the peer's address instead.
+            // SNI does not allow an IP address, so the certificate is verified against the peer's address instead.
             let address = try? SocketAddress(ipAddress: host, port: 443)
             let handler = try NIOSSLClientHandler(context: client, serverHostname: address == nil ? host : nil)
             try near.pipeline.syncOperations.addHandler(handler)

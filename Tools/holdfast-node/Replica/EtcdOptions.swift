@@ -5,26 +5,31 @@ import ToolOptions
 /// The options that name a log in etcd, and make the node a replica.
 struct EtcdOptions: ParsableArguments {
     @Option(
-        help: "The client addresses of etcd's members, separated by commas. Without it, the node has a local store."
+        help: """
+            Run as a replica, using these comma-separated etcd endpoints. Without this option, the node has a \
+            local store.
+            """
     )
     var etcd: String?
     @Option(help: "The prefix of the log's keys in etcd.")
     var prefix = "holdfast/"
-    @Option(help: "The PEM file of the authority that signed etcd's certificates.")
+    @Option(help: "The PEM file of the certificate authority that signed etcd's certificates.")
     var authority: String?
-    @Option(help: "The PEM file of this process's certificate for etcd.")
+    @Option(help: "The PEM file of the client certificate for etcd.")
     var certificate: String?
-    @Option(help: "The PEM file of the certificate's key.")
+    @Option(help: "The PEM file of the private key for --certificate.")
     var key: String?
-    @Option(help: "The etcd user; the environment variable ETCD_PASSWORD has the password.")
+    @Option(help: "The etcd user. The password is read from the environment variable ETCD_PASSWORD.")
     var user: String?
 
     func validate() throws {
         guard etcd == nil, prefix != "holdfast/" || [authority, certificate, key, user].contains(where: { $0 != nil })
         else { return }
         throw ValidationError(
-            "--prefix, --authority, --certificate, --key and --user are for etcd. Add --etcd, or leave them out for a "
-                + "local store. The options of the HTTP API begin with --http."
+            """
+            --prefix, --authority, --certificate, --key and --user apply only to etcd. Add --etcd, or omit them \
+            for a local store. The options of the HTTP API start with --http.
+            """
         )
     }
 }
@@ -32,14 +37,22 @@ struct EtcdOptions: ParsableArguments {
 /// The options for the maintenance of a replica and its log.
 struct RetentionOptions: ParsableArguments {
     @Option(
-        help: "Publish a snapshot when the log has grown by this size, or by that of the last snapshot if it is larger."
+        help: """
+            Publish a snapshot when the log has grown by this size, or by the size of the last snapshot if that is \
+            larger.
+            """
     )
     var snapshotEvery = ByteCount(64 << 20)
-    @Option(help: "A replica that is more bytes behind needs a snapshot.")
+    @Option(
+        help: "How much of the log to keep for lagging replicas. A replica that falls further behind needs a snapshot."
+    )
     var retainBytes = ByteCount(256 << 20)
-    @Option(help: "The fewest applied entries that the log keeps, as far as they fit into 64 MiB.")
+    @Option(help: "The minimum number of applied entries that the log keeps, up to 64 MiB in total.")
     var retainEntries: UInt64 = 4096
-    @Option(help: "The interval at which the replica syncs, reports and maintains the log; without a unit, in ms.")
+    @Option(
+        help:
+            "How often the replica syncs, reports its progress and maintains the log. A bare number means milliseconds."
+    )
     var maintenance = NumberOrDuration<1>(milliseconds: 1000)
 }
 #endif

@@ -14,7 +14,7 @@ struct HTTPSnapshots: SnapshotTransport {
     private let base: String
     private let client: ReplicaClient
 
-    /// The beginning of the path of each snapshot.
+    /// The URL path prefix under which snapshots are served.
     private static let path = "/snapshots/"
 
     init(directory: String, _ endpoint: APIEndpoint) {
@@ -44,11 +44,11 @@ struct HTTPSnapshots: SnapshotTransport {
         let part = path + ".part"
         defer { try? FileManager.default.removeItem(atPath: part) }
         do {
-            // An earlier attempt may have left a part, if the process was killed.
+            // Truncate any partial file that a killed process has left behind.
             try Data().write(to: URL(fileURLWithPath: part))
             let file = try File(appendingTo: part)
             let status = try await client.get(url) { try file.write([UInt8]($0.readableBytesView)) }
-            guard status == 200 else { return "the answer was \(status)" }
+            guard status == 200 else { return "the response had HTTP status \(status)" }
             try FileManager.default.moveItem(atPath: part, toPath: path)
             return nil
         } catch {
@@ -57,7 +57,7 @@ struct HTTPSnapshots: SnapshotTransport {
     }
 
     private static func unavailable(_ message: String) -> HoldfastError {
-        HoldfastError(code: .logUnavailable, message: message + " The replica tries again.")
+        HoldfastError(code: .logUnavailable, message: message + " The replica will retry.")
     }
 
     /// The file of a snapshot that this member offers.

@@ -4,10 +4,11 @@ import Holdfast
 import Logging
 import RaftApply
 
-/// Reserves a replica's name for one process.
+/// Ensures that only one process uses a replica's name.
 ///
-/// Two replicas with the same name would replace each other's reports. Then the log could delete entries that one of
-/// them still needs. So the process that has the name refuses a later one, which then exits.
+/// Two replicas with the same name would overwrite each other's progress reports, and the log could then be trimmed of
+/// entries that one of them still needs. A new process claims the name in etcd. If the previous holder is still
+/// running, it takes the name back and marks the newcomer as refused, and the newcomer exits.
 struct NodeName: Sendable {
     let log: EtcdLog
     let name: String
@@ -26,7 +27,7 @@ struct NodeName: Sendable {
                 let present = try await log.node(name)
                 if let present, present.refused == process { throw taken(by: present) }
                 if present?.process != process {
-                    // The process that has the name may have ended. If it has not, it takes the name back.
+                    // The previous holder may have exited, so claim the name. If it is alive, it takes the name back.
                     let refused = isKept ? present?.process : nil
                     let own = NodeRecord(process: process, address: address, refused: refused)
                     isKept = try await log.setNode(name, to: own, from: present) || isKept
@@ -44,8 +45,10 @@ struct NodeName: Sendable {
         HoldfastError(
             code: .inUse,
             message:
-                "Another process runs a replica with the name '\(name)'; its HTTP API is at \(other.address). Give this replica another "
-                + "--name, or end the other process first."
+                """
+                Another process is already running the replica '\(name)', with its HTTP API at \(other.address). \
+                Choose a different --name, or stop the other process first.
+                """
         )
     }
 }

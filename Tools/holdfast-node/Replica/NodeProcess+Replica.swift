@@ -14,7 +14,7 @@ import ToolOptions
 extension NodeProcess {
     /// Runs a replica until the task is cancelled.
     func runReplica(_ endpoints: String, _ options: EtcdOptions, _ retention: RetentionOptions) async throws {
-        // The log, short requests and the state machine share one event loop, so that an append changes no thread.
+        // The log, short requests and the state machine share one event loop, so an append needs no thread switch.
         let executor = HandedExecutor { [loop] in loop.execute($0) }
         let log: EtcdLog
         do {
@@ -68,7 +68,7 @@ extension NodeProcess {
         }
     }
 
-    /// The identity of the log; waits until etcd answers.
+    /// Returns the cluster ID of the log, retrying until etcd responds.
     private func identity(of log: EtcdLog) async throws -> [UInt8] {
         let outage = LogThrottle()
         while true {
@@ -77,7 +77,7 @@ extension NodeProcess {
             } catch {
                 guard error.code == .logUnavailable || error.code == .outcomeUnknown else { throw error }
                 if outage.admit() != nil {
-                    logger.warning("etcd does not answer; trying again", metadata: ["holdfast.error": "\(error)"])
+                    logger.warning("etcd is not responding; retrying", metadata: ["holdfast.error": "\(error)"])
                 }
                 try await Task.sleep(for: .milliseconds(500))
             }

@@ -15,13 +15,15 @@ struct Restore: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Start a new cluster from a store or a backup.",
         discussion: """
-            This writes the directory of the first replica, and creates the log under an empty prefix in etcd. The cluster \
-            keeps the queues, dead letters, identities, settings and history, and gets a higher epoch. Afterwards, start one \
-            replica with that directory and the others with empty ones. If the command is interrupted, run it again.
+            This command writes the directory of the first replica, and creates the log under an unused prefix in \
+            etcd. The new cluster keeps the queues, dead letters, write identities, settings and history, and starts \
+            in a higher epoch. Afterwards, start one replica with that directory and the others with empty \
+            directories. If the command is interrupted, run it again.
 
-            A local store must be closed. It moves into the cluster, and refuses changes from then on. A backup or a \
-            replica's directory is not changed. It can lack later writes, so every region but the acting primary is marked \
-            as needing a resynchronisation, unless the deployment has a write-ahead log.
+            A local store must be closed first. It is migrated into the cluster, and rejects changes from then on. A \
+            backup or a replica's directory is left unchanged. Because such a copy may be missing later writes, every \
+            region except the acting primary is marked as needing a resynchronisation, unless the deployment has a \
+            write-ahead log.
 
             Examples:
               holdfast-node restore ./data --to ./r1 --etcd 127.0.0.1:2379
@@ -45,11 +47,15 @@ struct Restore: AsyncParsableCommand {
 
     func validate() throws {
         guard etcd.etcd != nil else {
-            throw ValidationError("Name etcd's members with --etcd. To restore a local store, use 'holdfast restore'.")
+            throw ValidationError(
+                "Give the etcd endpoints with --etcd. To restore a local store, use 'holdfast restore'."
+            )
         }
-        guard !source.isEmpty, !to.isEmpty else { throw ValidationError("A directory has no name: give a path.") }
+        guard !source.isEmpty, !to.isEmpty else {
+            throw ValidationError("The source and --to must not be empty. Give a path for each.")
+        }
         guard !FileSystem.exists(to + "/" + DataFile.name) else {
-            throw ValidationError("'\(printable(to))' has a local store. Give the replica a new directory with --to.")
+            throw ValidationError("'\(printable(to))' contains a local store. Choose a new directory with --to.")
         }
     }
 
@@ -64,17 +70,23 @@ struct Restore: AsyncParsableCommand {
             throw ExitCode(code, reporting: "\(error)" + (isTemporary ? " Then run this command again." : ""))
         }
         var lines = [
-            "The new cluster has \(outcome.entries) queued writes. Its acting primary is \(outcome.actingPrimary), in epoch \(outcome.epoch)."
+            """
+            The new cluster has \(outcome.entries) queued writes. Its acting primary is \(outcome.actingPrimary), \
+            in epoch \(outcome.epoch).
+            """
         ]
-        if outcome.hasMoved { lines.append("'\(source)' has moved into the cluster, and refuses changes.") }
+        if outcome.hasMoved { lines.append("'\(source)' has moved into the cluster, and now rejects changes.") }
         if !outcome.needsResync.isEmpty {
             let regions = outcome.needsResync.map(\.rawValue).joined(separator: ", ")
-            lines.append("These regions may lack writes, and need a resynchronisation: \(regions).")
+            lines.append("These regions may be missing writes, and need a resynchronisation: \(regions).")
         }
         lines.append(
-            "Start one replica with '\(to)' and the others with empty directories, all with this --etcd and --prefix."
+            """
+            Start one replica with '\(to)' and the others with empty directories. Give all of them the same --etcd \
+            and --prefix as this command.
+            """
         )
-        lines.append("Keep '\(source)' until 'holdfast-node status' shows that they have caught up.")
+        lines.append("Keep '\(source)' until 'holdfast-node status' shows that all replicas have caught up.")
         print(lines.map { printable($0) }.joined(separator: "\n"))
     }
 
@@ -92,7 +104,7 @@ struct Restore: AsyncParsableCommand {
         }
     }
     #else
-    func run() throws { throw ValidationError("This was built without etcd. Build it with --traits Etcd.") }
+    func run() throws { throw ValidationError("This build has no etcd support. Rebuild with --traits Etcd.") }
     #endif
 }
 #endif

@@ -4,23 +4,25 @@ import ServerAPI
 
 /// The limits of the HTTP server.
 struct APILimits: Sendable {
-    /// The most connections.
+    /// The maximum number of open connections.
     var connections = 768
-    /// The most bytes of all bodies in memory.
+    /// The maximum total size of the request bodies in memory.
     var bodyBytes = 256 << 20
-    /// The time after which a request without new bytes is refused.
+    /// A request is rejected if none of its bytes arrive for this long.
     var stallSeconds = 30
 
     static let largeBody = BadRequest(
-        "A body has at most \(APIRequest.bodyBytesMax) bytes. Send fewer writes per call.",
+        "The request body exceeds the limit of \(APIRequest.bodyBytesMax) bytes. Send fewer writes per request.",
         413,
         "tooLarge"
     )
 
     var manyConnections: BadRequest {
         BadRequest(
-            "This replica has \(connections) connections, its limit. Close some, ask another replica, or raise "
-                + "--http-connections.",
+            """
+            This node has reached its limit of \(connections) connections. Close some, use another replica, or \
+            raise --http-connections.
+            """,
             503,
             "overloaded"
         )
@@ -28,8 +30,10 @@ struct APILimits: Sendable {
 
     var manyBodies: BadRequest {
         BadRequest(
-            "All requests together have more than \(bodyBytes) bytes, the limit of this replica. Nothing was changed. "
-                + "Repeat the request later, send fewer writes per call, or raise --http-bodies.",
+            """
+            The bodies of all requests in progress exceed this node's limit of \(bodyBytes) bytes. Nothing was \
+            changed. Retry later, send fewer writes per request, or raise --http-bodies.
+            """,
             503,
             "overloaded"
         )
@@ -37,22 +41,24 @@ struct APILimits: Sendable {
 
     var stalled: BadRequest {
         BadRequest(
-            "No byte of this request has arrived for \(stallSeconds) seconds, the limit. Nothing was changed. Send it "
-                + "again, or raise --http-stall.",
+            """
+            The request timed out, because no data arrived for \(stallSeconds) seconds. Nothing was changed. Send \
+            it again, or raise --http-stall.
+            """,
             408,
             "timeout"
         )
     }
 }
 
-/// The size of all bodies in memory.
+/// Tracks the total size of the request bodies in memory, and enforces its limit.
 final class BodyMemory: Sendable {
     private let limits: APILimits
     private let used = Lock(0)
 
     init(_ limits: APILimits) { self.limits = limits }
 
-    /// Adds a part of a body; throws ``BadRequest`` if there is no room for it.
+    /// Reserves memory for a chunk of a body; throws ``BadRequest`` if that would exceed the limit.
     func take(_ count: Int) throws {
         let hasRoom = used.withLock { used in
             guard used + count <= limits.bodyBytes else { return false }
@@ -62,7 +68,7 @@ final class BodyMemory: Sendable {
         guard hasRoom else { throw limits.manyBodies }
     }
 
-    /// Frees the room of a body.
+    /// Releases the memory that was reserved for a body.
     func free(_ count: Int) { used.withLock { $0 -= count } }
 }
 #endif

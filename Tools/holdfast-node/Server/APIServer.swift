@@ -9,11 +9,11 @@ import NIOSSL
 import Platform
 import ServerAPI
 
-/// The HTTP server of the node's API, which reads each request completely before it answers.
+/// The HTTP server of the node's API, which buffers each request completely before handling it.
 struct APIServer: Sendable {
     typealias Handler = @Sendable (APIRequest) async -> APIResponse
 
-    /// The server closes a connection that has no request and no traffic for this time.
+    /// The server closes a connection that has been idle for this long.
     private static let idleTimeout = TimeAmount.seconds(120)
 
     let address: ListenAddress
@@ -23,15 +23,15 @@ struct APIServer: Sendable {
     var limits = APILimits()
     /// The certificate for the next connection; nil without TLS.
     var tls: @Sendable () -> NIOSSLContext? = { nil }
-    /// Sets the client's access, and throws ``BadRequest`` if it may not send this request; called before the body is read.
+    /// Authenticates the client, and throws ``BadRequest`` if it is not authorised; runs before the body is read.
     var admit: @Sendable (inout APIRequest, HTTPRequest, any Channel) throws -> Void = { _, _, _ in }
-    /// Whether a request is answered on the event loop, which must not be kept busy for long.
+    /// Whether a request is cheap enough to be handled on the event loop.
     var isShort: @Sendable (APIRequest) -> Bool = { _ in false }
     /// Called once the server accepts connections.
     var listens: @Sendable () -> Void = {}
     let handler: Handler
 
-    /// Answers requests until the task is cancelled, and then closes all connections.
+    /// Serves requests until the task is cancelled, and then closes all connections.
     func run() async throws {
         let (connections, bodies) = (Connections(limits), BodyMemory(limits))
         let http = HTTP1Channel(
@@ -41,7 +41,7 @@ struct APIServer: Sendable {
             configuration: .init(idleTimeout: Self.idleTimeout)
         )
         var quiet = logger
-        // Hummingbird reports the end of the server as an error.
+        // Hummingbird logs a normal shutdown as an error.
         quiet.logLevel = .critical
         let server = Server(
             childChannelSetup: APIChannel(http: http, connections: connections, tls: tls),
@@ -56,7 +56,7 @@ struct APIServer: Sendable {
             eventLoopGroup: loop,
             logger: quiet
         )
-        // Connections inherit the executor, so that short requests change no thread.
+        // Connections inherit the executor, so that short requests need no thread switch.
         let executor = HandedExecutor.forRequests { [loop] in loop.execute($0) }
         // NIO traps if the server's own task is cancelled while a new connection waits for it.
         let serving = Task(executorPreference: executor) { try await server.run() }
@@ -88,7 +88,7 @@ struct APIServer: Sendable {
         do {
             try admit(&call, request.head, channel)
             guard length <= APIRequest.bodyBytesMax else { throw APILimits.largeBody }
-            // curl sends a large body only after this answer, or a second later.
+            // curl waits up to a second for this interim response before it sends a large body.
             if request.headers[.expect]?.lowercased() == "100-continue" {
                 try await writer.writeInformationalHead(HTTPResponse(status: .continue))
             }
@@ -116,7 +116,7 @@ struct APIServer: Sendable {
     }
 }
 
-/// The server has ended by itself.
+/// The server stopped although it was not cancelled.
 struct ServerEnded: Error, CustomStringConvertible {
     let address: ListenAddress
 

@@ -5,10 +5,11 @@ import NIOHTTP1
 import TextFormats
 import ServerAPI
 
-/// Ends a connection as its client expects, and refuses what does not get as far as Hummingbird.
+/// A channel handler for keep-alive, lingering close, request timeouts and the connection limit.
 ///
-/// Hummingbird speaks HTTP/1.1 alone, and keeps each connection open. Clients with HTTP/1.0 wait for the end of the
-/// connection, and refused clients may still be sending.
+/// Hummingbird supports only HTTP/1.1, and keeps every connection open, but an HTTP/1.0 client waits for the server to
+/// close it. This handler also rejects stalled requests and excess connections itself. A rejected client may still be
+/// sending, so the handler half-closes the connection and discards input for a while before it closes it fully.
 final class ConnectionRules: ChannelDuplexHandler {
     typealias InboundIn = HTTPServerRequestPart
     typealias InboundOut = HTTPServerRequestPart
@@ -20,23 +21,23 @@ final class ConnectionRules: ChannelDuplexHandler {
         case nothing, part, head
     }
 
-    /// If the server closed a connection while the client sends, the client's system would discard the answer.
+    /// How long to linger, because closing while the client still sends causes a reset that discards the response.
     private static let lingerTime = TimeAmount.seconds(5)
 
     private let limits: APILimits
-    /// Why the requests of this connection are refused; nil if they are answered.
+    /// The error for every request on this connection; nil if they are served normally.
     private let refusal: BadRequest?
-    /// The requests without a complete answer, in order.
+    /// The requests whose responses are not complete yet, in order of arrival.
     private var unanswered: [(version: HTTPVersion, isKeptAlive: Bool)] = []
     private var arrival = Arrival.nothing
     private var arrivedAt = NIODeadline.now()
-    /// Whether the connection ends after the current answer.
+    /// Whether the connection is closed after the current response.
     private var isLast = false
-    /// Whether the last answer was sent, so that the rest of the input is ignored.
+    /// Whether the final response has been sent, after which input is discarded.
     private var isOver = false
-    /// The next look for a stalled request.
+    /// The timer for the next check for a stalled request.
     private var look: Scheduled<Void>?
-    /// The end of a connection whose client does not close it.
+    /// The timer that closes the connection if the client does not.
     private var end: Scheduled<Void>?
 
     init(_ limits: APILimits, _ refusal: BadRequest?) { (self.limits, self.refusal) = (limits, refusal) }
@@ -58,7 +59,7 @@ final class ConnectionRules: ChannelDuplexHandler {
             arrival = .head
             unanswered.append((head.version, head.isKeepAlive))
             if let refusal { return refuse(refusal, context) }
-            // Hummingbird looks for exactly this field.
+            // Hummingbird closes the connection only if it sees exactly this header.
             if !head.isKeepAlive { head.headers.replaceOrAdd(name: "Connection", value: "close") }
             context.fireChannelRead(wrapInboundOut(.head(head)))
         case .body: context.fireChannelRead(data)
@@ -70,14 +71,14 @@ final class ConnectionRules: ChannelDuplexHandler {
 
     func channelReadComplete(context: ChannelHandlerContext) {
         arrivedAt = .now()
-        // Bytes that were no complete head have arrived.
+        // Data has arrived, but not yet a complete request head.
         if arrival == .nothing, unanswered.isEmpty { arrival = .part }
         if arrival != .nothing, look == nil { checkForStall(context) }
         context.fireChannelReadComplete()
     }
 
     func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
-        // The client has sent its last request, but it may still wait for the answer.
+        // The client has half-closed the connection, but may still be waiting for the response.
         if case ChannelEvent.inputClosed = event { arrival = .nothing }
         context.fireUserInboundEventTriggered(event)
     }
@@ -88,7 +89,7 @@ final class ConnectionRules: ChannelDuplexHandler {
             look = nil
             guard arrival != .nothing, !isOver else { return }
             if unanswered.count > (arrival == .head ? 1 : 0) {
-                // An earlier request is still being answered.
+                // An earlier pipelined request is still being handled, so the client is not at fault.
                 arrivedAt = .now()
             } else if arrivedAt + limit <= .now() {
                 return refuse(limits.stalled, context)
@@ -97,7 +98,7 @@ final class ConnectionRules: ChannelDuplexHandler {
         }
     }
 
-    // MARK: Answers
+    // MARK: Responses
 
     private func refuse(_ refusal: BadRequest, _ context: ChannelHandlerContext) {
         let body = ByteBuffer(string: refusal.json.line + "\n")
@@ -119,7 +120,7 @@ final class ConnectionRules: ChannelDuplexHandler {
         switch unwrapOutboundIn(data) {
         case .head(let head) where head.status.code < 200:
             if unanswered.first?.version == .http1_0 {
-                // HTTP/1.0 has no such answers.
+                // HTTP/1.0 has no informational (1xx) responses.
                 promise?.succeed()
             } else {
                 context.write(data, promise: promise)
@@ -140,7 +141,7 @@ final class ConnectionRules: ChannelDuplexHandler {
         }
     }
 
-    /// Sends the end of the last answer, and then closes this side of the connection; the client closes the other one.
+    /// Completes the final response and half-closes the connection, leaving the client to close its side.
     private func finish(_ context: ChannelHandlerContext, _ promise: EventLoopPromise<Void>?) {
         isOver = true
         let sent = context.eventLoop.makePromise(of: Void.self)

@@ -34,7 +34,7 @@ struct APIChannel: ServerChildChannel {
     func handle(value: HTTP1Channel.Value, logger: Logger) async {
         await withTaskGroup { group in
             group.addTask { await http.handle(value: value, logger: logger) }
-            // The end of the server cancels the requests that wait.
+            // Shutting down the server cancels requests that are still waiting, such as long polls.
             group.addTask { await connections.ending.wait(for: nil, after: 0) }
             await group.next()
             group.cancelAll()
@@ -44,7 +44,7 @@ struct APIChannel: ServerChildChannel {
 
 /// The open connections of a server.
 final class Connections: Sendable {
-    /// How many connections the server accepts beyond the limit, to refuse them with a reason.
+    /// How many connections the server accepts beyond the limit, only to reject them with an error message.
     private static let refusedMax = 64
 
     let limits: APILimits
@@ -53,7 +53,7 @@ final class Connections: Sendable {
 
     init(_ limits: APILimits) { self.limits = limits }
 
-    /// Lets further connections wait.
+    /// Returns a delegate that leaves further connections in the listen backlog.
     func gate(_ logger: Logger) -> any AvailableConnectionsDelegate {
         AcceptGate(connectionsMax: limits.connections + Self.refusedMax, logger: logger)
     }
@@ -75,7 +75,7 @@ final class Connections: Sendable {
     }
 }
 
-/// Stops accepting connections at their limit, and before they use up the process's file descriptors.
+/// Stops accepting connections at the limit, or before they exhaust the process's file descriptors.
 private struct AcceptGate: AvailableConnectionsDelegate {
     /// The descriptors that are left to the store, etcd, the regions and the control socket.
     private static let descriptorsReserved = max(32, min(1024, FileDescriptors.limit / 8))
@@ -92,11 +92,11 @@ private struct AcceptGate: AvailableConnectionsDelegate {
 
     func isAcceptingNewConnections() -> Bool {
         guard count < connectionsMax else { return false }
-        // The server asks again only when a connection closes, so it must accept one in any case.
+        // The server checks again only when a connection closes, so it must always accept at least one.
         guard count > 0, !FileDescriptors.hasSpare(reserving: Self.descriptorsReserved) else { return true }
         if messages.admit() != nil {
             logger.warning(
-                "New connections to the HTTP API wait, because too many files are open; raise 'ulimit -Hn'",
+                "New HTTP connections are delayed because too many files are open; raise 'ulimit -Hn'",
                 metadata: ["holdfast.connections": "\(count)", "holdfast.limit": "\(FileDescriptors.limit)"]
             )
         }
@@ -104,7 +104,7 @@ private struct AcceptGate: AvailableConnectionsDelegate {
     }
 }
 
-/// Lets the server go on after a connection that could not be accepted, for example without a free file descriptor.
+/// Keeps the server running when `accept` fails, for example because no file descriptor is free.
 final class AcceptErrors: ChannelInboundHandler, Sendable {
     typealias InboundIn = any Channel
 

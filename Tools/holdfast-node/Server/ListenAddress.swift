@@ -6,7 +6,7 @@ import TextFormats
 
 /// The address on which the HTTP API listens.
 struct ListenAddress: Sendable, CustomStringConvertible {
-    /// A name, or an address without brackets.
+    /// A host name or an IP address, without the brackets of IPv6.
     let host: String
     let port: UInt16
 
@@ -27,7 +27,7 @@ struct ListenAddress: Sendable, CustomStringConvertible {
         (self.host, self.port) = (String(host), port)
     }
 
-    /// As in a URL.
+    /// The address as it is written in a URL.
     var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
 
     /// Whether only programs on this machine reach it.

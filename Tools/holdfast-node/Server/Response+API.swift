@@ -39,7 +39,7 @@ extension Response {
             left -= piece.count
             try await writer.write(ByteBuffer(bytes: piece))
         }
-        // The error closes the connection, so that the client does not take a part for the complete file.
+        // Throwing closes the connection, so that the client cannot mistake a truncated file for a complete one.
         guard left == 0 else { throw ChannelError.eof }
         try await writer.finish(nil)
     }
