@@ -2,7 +2,7 @@ package import Holdfast
 
 /// A request to the HTTP API.
 package struct APIRequest: Sendable {
-    /// What the client has shown of itself.
+    /// The result of authenticating the client.
     package enum Access: Sendable {
         /// The server has no tokens, so every client may do everything.
         case unrestricted
@@ -13,7 +13,7 @@ package struct APIRequest: Sendable {
         package var hasValidToken: Bool { if case .token = self { true } else { false } }
     }
 
-    /// The most bytes of one body.
+    /// The maximum size of a request body.
     package static let bodyBytesMax = 96 << 20
 
     package let method: String
@@ -39,14 +39,14 @@ package struct APIRequest: Sendable {
         return "\(name), \(method) \(path) from \(client)"
     }
 
-    /// Throws ``BadRequest`` unless the client has this role; `what` needs it.
+    /// Throws ``BadRequest`` unless the client has at least this role; `what` names the operation in the message.
     func require(_ needed: Role, for what: String) throws(BadRequest) {
         switch access {
         case .unrestricted: return
         case .missingToken: throw BadRequest("Send a token: 'Authorization: Bearer TOKEN'.", 401, "unauthorized")
         case .unknownToken:
             throw BadRequest(
-                "This replica does not know the token. Its file --http-tokens lists the valid ones.",
+                "The token is not valid on this node. Valid tokens are listed in the node's --http-tokens file.",
                 401,
                 "unauthorized"
             )

@@ -6,11 +6,11 @@ package import TextFormats
 package struct APIResponse: Sendable {
     package enum Body: Sendable {
         case bytes([UInt8])
-        /// An open file, which the server sends in pieces; it may have been deleted meanwhile.
+        /// An open file, which the server streams; it may already have been unlinked.
         case file(File, size: Int)
     }
 
-    /// A list ends after the entry with which it reaches this size.
+    /// A list response is cut off after the entry that brings it to this size.
     static let listBytes = 1 << 20
 
     package var status: Int

@@ -2,28 +2,30 @@ internal import Holdfast
 internal import RaftApply
 internal import TextFormats
 
-/// The HTTP API of a node, without the server that carries it.
+/// The HTTP API of a node, independent of the HTTP server.
 package struct NodeAPI: Sendable {
     let backend: any Backend
     let deliveries: Deliveries
     let history = QueueHistory()
-    /// The present state of the server, for the status.
+    /// Returns the current state of the server, for the status.
     let server: @Sendable () -> ServerState
 
     package init(_ backend: any Backend, _ deliveries: Deliveries, server: @escaping @Sendable () -> ServerState) {
         (self.backend, self.deliveries, self.server) = (backend, deliveries, server)
     }
 
-    /// Collects the figures for the status page until the task is cancelled.
+    /// Samples the queues for the charts of the status page until the task is cancelled.
     package func run() async throws { try await history.follow(backend) }
 
-    /// Throws unless the client may send this request; it needs no body, so that a server can refuse before reading that.
+    /// Throws unless the client is authorised to send this request.
+    ///
+    /// The check does not use the body, so a server can reject a request before reading it.
     package static func authorize(_ request: APIRequest) throws(BadRequest) {
         try authorize(request, Route.matching(request))
     }
 
     private static func authorize(_ request: APIRequest, _ route: Route?) throws(BadRequest) {
-        // A stranger does not learn which routes exist.
+        // Unknown routes also require a token, so that an unauthenticated client cannot discover which ones exist.
         let unknown: Role = ["GET", "HEAD"].contains(request.method) ? .read : .operate
         guard let role = route == nil ? unknown : route?.role else { return }
         try request.require(role, for: "\(request.method) \(request.path)")
@@ -50,7 +52,7 @@ package struct NodeAPI: Sendable {
         }
     }
 
-    /// Performs a command under the request's epoch condition.
+    /// Performs a command, fenced by the request's `epoch` parameter.
     @discardableResult
     func perform(_ command: FailoverCommand, _ request: APIRequest) async throws -> FailoverOutcome {
         try await backend.requireTarget().perform(command, if: try request.query.context())
@@ -62,7 +64,7 @@ package struct NodeAPI: Sendable {
         if context.ifEpoch != nil { try context.check(try await backend.requireTarget().newest()) }
     }
 
-    /// The events, and the acting primary as far as this node knows it.
+    /// Builds a response from the events and this node's view of the acting primary.
     func response(_ events: [FailoverEvent]) -> APIResponse {
         let machine = backend.target?.machine
         let members: JSONFields = ["epoch": machine?.epoch, "actingPrimary": machine?.actingPrimary, "events": events]
@@ -70,14 +72,14 @@ package struct NodeAPI: Sendable {
     }
 }
 
-/// What only the server knows.
+/// The part of a node's status that comes from the HTTP server and its files.
 package struct ServerState: Sendable {
     /// The URL of the API.
     package var address: String
     package var version: String
     /// Whether a client needs a token or a certificate.
     package var needsCredentials = false
-    /// What strangers can do with the API; nil if nothing.
+    /// A warning if other machines can reach the API without both TLS and authentication; nil otherwise.
     package var exposure: String?
     /// What is wrong with the certificates or tokens; nil if nothing.
     package var credentialsProblem: String?

@@ -15,7 +15,7 @@ struct Query: Sendable {
         }
     }
 
-    /// The text of a form, in which `+` is a space, without percent-encoding; an invalid encoding stays as it is.
+    /// Decodes form encoding (`+` for a space, and percent escapes); invalid escapes are left as they are.
     private static func decoded(_ text: Substring) -> String {
         let text = String(text).replacing("+", with: " ")
         return text.utf8.contains(UInt8(ascii: "%")) ? text.removingPercentEncoding ?? text : text
@@ -64,7 +64,7 @@ struct Query: Sendable {
         return try names.map { try BodyFields.region($0.json) }
     }
 
-    /// The condition that the parameter `epoch` sets.
+    /// The fencing condition from the `epoch` parameter.
     func context() throws -> FailoverCommand.Context { FailoverCommand.Context(ifEpoch: try number("epoch")) }
 
     func consistency() throws -> ReadConsistency {

@@ -11,9 +11,10 @@ package struct Tokens: Sendable {
 
     /// Parses lines of a role, a token, and optionally `name=NAME` and a comment.
     ///
-    /// A token of `old` that an invalid line contains stays valid: a typing error must not lock its clients out.
+    /// If an invalid line contains a token from `old`, that token stays valid, so that a typo does not lock out its
+    /// clients.
     ///
-    /// - Returns: The tokens, nil if there are none, and the first fault, which never quotes a token.
+    /// - Returns: The tokens (nil if there are none) and the first error, which never quotes a token.
     package static func parse(_ file: TextFile, replacing old: Tokens? = nil) -> (tokens: Tokens?, fault: String?) {
         var all: [Entry] = []
         var faults: [String] = []
@@ -24,7 +25,10 @@ package struct Tokens: Sendable {
             let name = words.count == 3 ? words[2].wholeMatch(of: /name=(.{1,64})/).map { String($0.output.1) } : nil
             guard words.count == 2 || name != nil, let role = Role(rawValue: String(words[0])) else {
                 faults.append(
-                    "line \(number) is not 'read TOKEN', 'write TOKEN' or 'operate TOKEN', which 'name=NAME' can follow"
+                    """
+                    line \(number) is not 'read TOKEN', 'write TOKEN' or 'operate TOKEN', optionally followed by \
+                    'name=NAME'
+                    """
                 )
                 let mentioned = words.prefix { !$0.hasPrefix("#") }.map { Array($0.utf8) }
                 all += old?.all.filter { mentioned.contains($0.token) } ?? []
@@ -33,8 +37,10 @@ package struct Tokens: Sendable {
             let token = Array(words[1].utf8)
             guard token.count >= bytesMin, token.allSatisfy({ (0x21...0x7E).contains($0) }) else {
                 faults.append(
-                    "the token in line \(number) is not \(bytesMin) or more ASCII characters; 'openssl rand -hex 32' "
-                        + "makes one"
+                    """
+                    the token in line \(number) must have at least \(bytesMin) printable ASCII characters; \
+                    generate one with 'openssl rand -hex 32'
+                    """
                 )
                 continue
             }
@@ -47,9 +53,9 @@ package struct Tokens: Sendable {
     /// The token that this process sends to other replicas: the first one.
     package var own: String { all.first.map { String(decoding: $0.token, as: UTF8.self) } ?? "" }
 
-    /// What the sender of an `Authorization` header may do; a token that is listed twice has its higher role.
+    /// Authenticates an `Authorization` header; a token that is listed twice gets the higher of its roles.
     ///
-    /// The time does not depend on how many characters are right.
+    /// Tokens are compared in constant time, so the timing does not reveal how many characters match.
     package func access(_ authorization: String?) -> APIRequest.Access {
         let words = (authorization ?? "").split(separator: " ")
         guard words.count == 2, words[0].lowercased() == "bearer" else { return .missingToken }

@@ -9,7 +9,7 @@ package protocol Backend: Sendable {
     var logger: Logger { get }
     /// A directory on the disk of the store.
     var path: String { get }
-    /// Executes the changes; nil while a local node has no store.
+    /// The target that executes commands; nil while a local node has no store.
     var target: (any ControlTarget)? { get }
     /// The error that has stopped the store; nil while it works.
     var failure: HoldfastError? { get }
@@ -32,7 +32,7 @@ package protocol Backend: Sendable {
 extension Backend {
     /// The index of the last applied log entry; 0 for a local store.
     var appliedIndex: UInt64 { replicated?.replica.stateMachine.applied.index ?? 0 }
-    /// Whether this node sends the queues.
+    /// Whether this node delivers the queues, which only a local node or the leader does.
     var isSending: Bool { replicated?.replica.isLeading ?? true }
     /// The time from which the ages of entries are computed.
     var time: Timestamp { replicated?.replica.stateMachine.time ?? target?.now ?? Timestamp(milliseconds: 0) }

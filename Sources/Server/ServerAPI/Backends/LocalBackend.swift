@@ -6,8 +6,8 @@ package import RaftApply
 
 /// A standalone store in the node's directory.
 ///
-/// A store cannot exist without a deployment. So in an empty directory, the node waits for the first `/configure`, or for
-/// `holdfast init`.
+/// A store cannot exist without a deployment, so in an empty directory the node waits until the first `/configure` or
+/// `holdfast init` creates one.
 package final class LocalBackend: Backend {
     package let name: String
     package let path: String
@@ -25,7 +25,7 @@ package final class LocalBackend: Backend {
     package var logger: Logger { options.logger }
     package var replicated: ReplicaBackend? { nil }
 
-    /// As on replicas, a primary that receives its queue has not shown that it serves clients.
+    /// As on replicas, a delivery to the primary is not a heartbeat, since it does not prove that it serves clients.
     package var target: (any ControlTarget)? { controller.withLock { $0 }.map { LocalQueues($0, hearsPrimary: false) } }
 
     package var failure: HoldfastError? {
@@ -40,7 +40,7 @@ package final class LocalBackend: Backend {
         return try await target.read { (view) throws(HoldfastError) in try ReplicaView(view, index: 0) }
     }
 
-    /// The store's directory must not have other files, and `/tmp` is often in memory.
+    /// Uses `TMPDIR` or `/var/tmp`, because a store's directory must hold no other files and `/tmp` is often a tmpfs.
     package func makeRoomForCopy() throws(HoldfastError) -> String {
         let parent = ProcessInfo.processInfo.environment["TMPDIR"] ?? "/var/tmp"
         let scratch = parent + "/holdfast-backup-\(UInt64.random(in: 0...(.max)))"
@@ -54,7 +54,7 @@ package final class LocalBackend: Backend {
             guard target == nil else { return false }
             let change = try change()
             var configuration = change.configuration
-            // The failure detector would add this default a moment after the response.
+            // Apply this default now. Otherwise the failure detector would add it just after the response.
             configuration.detectorPauseAfterMilliseconds =
                 configuration.detectorPauseAfterMilliseconds ?? configuration.suspectAfterMilliseconds
             let created = try await RegionFailoverController.create(
@@ -81,7 +81,7 @@ package final class LocalBackend: Backend {
         guard let controller = controller.withLock({ $0 }), let target else { return }
         try await withThrowingDiscardingTaskGroup { group in
             group.addTask { try await work(target) }
-            // The node is not the service of its region, so it sends no heartbeats for that region.
+            // The node is not the region's own service, so it must not send heartbeats on the region's behalf.
             if let failure = await controller.tickUntilCancelled(isLocalAlive: false) { throw failure }
         }
     }
@@ -94,7 +94,7 @@ package final class LocalBackend: Backend {
             let opened = try await RegionFailoverController.open(at: path, options: options)
             controller.withLock { $0 = opened }
         } catch {
-            // A directory that has lost its store must not get a new one, which would hide the loss.
+            // If the directory once had a store, creating a new one would hide the data loss.
             guard error.code == .notFound, error.reason == nil else { throw error }
         }
     }

@@ -3,7 +3,7 @@ package import Logging
 package import RaftApply
 package import TextFormats
 
-/// What a replica knows of its log and of the other replicas.
+/// A replica's access to the replicated log and to the other replicas.
 package protocol Cluster: Sendable {
     /// The addresses of the log's servers, and the prefix of its keys.
     var place: (endpoints: [String], prefix: String) { get }
@@ -11,9 +11,9 @@ package protocol Cluster: Sendable {
     /// The index of the log's last entry.
     func lastIndex() async throws(HoldfastError) -> UInt64
     func look() async throws(HoldfastError) -> ClusterProgress
-    /// Throws if the log takes no writes.
+    /// Throws if the log is not accepting writes.
     func checkWrites() async throws(HoldfastError)
-    /// The response of another replica to a `GET`; nil if there is none in time.
+    /// Sends a `GET` to another replica; returns nil if it fails or times out.
     func get(_ url: String, within milliseconds: Int64) async -> JSON?
     func publishSnapshot(of replica: Replica) async throws(HoldfastError)
     /// The path of a snapshot that this replica offers.
@@ -53,12 +53,12 @@ package struct ReplicaBackend: Backend {
     /// A replica has its store from the start.
     package func create(_ change: () throws -> DeploymentChange) -> Bool { false }
 
-    /// The state of all replicas; nil if the log does not answer in time.
+    /// Reads the progress of all replicas; returns nil if the log does not respond in time.
     func look(within milliseconds: Int64) async -> ClusterProgress? {
         await within(milliseconds) { try? await cluster.look() }
     }
 
-    /// Why the log takes no writes now; nil while it does.
+    /// The reason why the log is rejecting writes; nil while it accepts them.
     func writeFailure() async -> String? {
         let failure = await within(1000) { () -> String? in
             do throws(HoldfastError) {
@@ -68,6 +68,6 @@ package struct ReplicaBackend: Backend {
                 return error.message
             }
         }
-        return failure.map { $0.isEmpty ? nil : $0 } ?? "etcd does not answer."
+        return failure.map { $0.isEmpty ? nil : $0 } ?? "etcd is not responding."
     }
 }

@@ -8,18 +8,18 @@ package final class Deliveries: Sendable {
     enum Reason: String, CaseIterable, Sendable {
         /// The receiver refused the writes.
         case refused
-        /// The receiver did not answer, or is overloaded.
+        /// The receiver did not respond, or is overloaded.
         case unavailable
         /// The send took longer than the settings allow.
         case timeout
-        /// The receiver answered with another address.
+        /// A retry cannot help, for example because the region's address has changed.
         case misdirected
     }
 
     /// A send that failed.
     struct Failure: Sendable {
         var reason: Reason
-        /// The error, in the receiver's words if it sent any.
+        /// The error, including the receiver's own message if it sent one.
         var text: String
         /// The positions that were sent.
         var positions: ClosedRange<UInt64>
@@ -29,7 +29,7 @@ package final class Deliveries: Sendable {
         /// When the send failed, in milliseconds since 1970.
         var at: Int64
 
-        /// The position of the refused write; nil until the write was sent alone, and refused.
+        /// The position of the refused write; nil until the replay has isolated it in a batch of one.
         var refusedPosition: UInt64? { reason == .refused && positions.count == 1 ? positions.lowerBound : nil }
     }
 
@@ -42,7 +42,7 @@ package final class Deliveries: Sendable {
     }
 
     private let regions = Lock<[RegionID: Region]>([:])
-    /// The regions to which this process sends while it leads.
+    /// The regions to which this process delivers, if it is a local node or the leader.
     let receivers: Receivers
     private let logger: Logger
     private static let logEveryMilliseconds: Int64 = 60_000
@@ -96,7 +96,7 @@ package final class Deliveries: Sendable {
         }
     }
 
-    /// The reason and the text of an error; nil if the service has cancelled the send, or only changes how it sends.
+    /// Classifies a send error; returns nil if the replay cancelled the send or is only renegotiating the protocol.
     private func judge(
         _ error: any Error,
         after milliseconds: Int64,
@@ -108,10 +108,10 @@ package final class Deliveries: Sendable {
         case let error as ReplayMisdirected: return (.misdirected, error.description)
         case is BatchDeclined: return nil
         case is CancellationError:
-            // In a new task, because this one is cancelled and cannot read anything.
+            // The current task is cancelled and cannot read from the store, so use a new one.
             let settings = await Task { try? await store.replaySettings(for: region) }.value
             guard let most = settings?.timeoutMilliseconds, milliseconds >= Int64(most) else { return nil }
-            return (.timeout, "no answer within \(most) ms")
+            return (.timeout, "no response within \(most) ms")
         default: return (.refused, "\(error)")
         }
     }
@@ -161,12 +161,12 @@ package final class Deliveries: Sendable {
             metadata["holdfast.incarnation"] = "\(write.incarnation)"
             metadata["holdfast.sequence"] = "\(write.sequence)"
         }
-        logger.warning("The region refused a write; later writes wait", metadata: metadata)
+        logger.warning("The region refused a write; later writes are blocked behind it", metadata: metadata)
     }
 
     // MARK: Reporting
 
-    /// Every region to which this process sends while it leads, with its last failure and how many sends have failed.
+    /// Returns the last failure and the failure counts of each region that has a receiver.
     ///
     /// A failure is reported until its first write has left the queue, for example as a dead letter.
     func all(_ queues: [QueueStatistics]) -> [(region: RegionID, failure: Failure?, failed: [Reason: UInt64])] {

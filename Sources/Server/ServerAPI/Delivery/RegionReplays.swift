@@ -2,7 +2,7 @@ internal import HTTPTransport
 package import Holdfast
 private import Logging
 
-/// Sends the queue of each region that has a receiver; runs on a local node, and on the leading replica.
+/// Delivers the queue of each region that has a receiver; runs on a local node, or on the leader replica.
 package struct RegionReplays: Sendable {
     private let target: any ControlTarget
     private let member: String
@@ -10,7 +10,7 @@ package struct RegionReplays: Sendable {
 
     private static let pollInterval = Duration.milliseconds(200)
 
-    /// `member`: The node's name, which the receivers get.
+    /// `member`: The node's name, which is sent to the receivers.
     package init(_ target: any ControlTarget, member: String, _ deliveries: Deliveries) {
         (self.target, self.member, self.deliveries) = (target, member, deliveries)
     }
@@ -24,12 +24,15 @@ package struct RegionReplays: Sendable {
                 for region in receivers.keys where started.insert(region).inserted {
                     group.addTask { try await follow(region) }
                 }
-                // A node without any receiver is one whose clients fetch the queues themselves.
+                // Do not warn if there are no receivers at all: the clients of such a node pull from the queues.
                 let missing =
                     receivers.isEmpty ? [] : target.regions.filter { receivers[$0] == nil }.map(\.rawValue).sorted()
                 if !missing.isEmpty, missing != reported {
                     target.logger.warning(
-                        "Writes for these regions wait, because no --region gives their address",
+                        """
+                        Writes for these regions are not delivered, because neither --region nor --config gives a \
+                        URL for them
+                        """,
                         metadata: ["holdfast.regions": "\(missing.joined(separator: ", "))"]
                     )
                 }
@@ -38,7 +41,7 @@ package struct RegionReplays: Sendable {
         }
     }
 
-    /// Sends to the region's current receiver, and starts again when that changes.
+    /// Delivers to the region's receiver, and restarts the replay whenever the receiver's configuration changes.
     private func follow(_ region: RegionID) async throws {
         repeat {
             guard let receiver = deliveries.receivers.current[region], target.regions.contains(region) else { continue }
@@ -66,6 +69,6 @@ package struct RegionReplays: Sendable {
         }
     }
 
-    /// Waits until the next look; false if the task is cancelled.
+    /// Sleeps until the next poll; returns false if the task is cancelled.
     private static func pause() async -> Bool { (try? await Task.sleep(for: pollInterval)) != nil }
 }

@@ -3,11 +3,11 @@ internal import Platform
 internal import RaftApply
 internal import TextFormats
 
-/// The figures of each queue in the last hour, as this process has seen them; they are not stored.
+/// An in-memory time series of each queue's statistics over the last hour.
 final class QueueHistory: Sendable {
-    /// The figures of all queues at one moment.
+    /// The statistics of all queues at one moment.
     struct Sample: Sendable {
-        /// By a clock that does not jump.
+        /// The time on the monotonic clock.
         var milliseconds: Int64
         var queues:
             [(region: String, entries: UInt64, oldestMilliseconds: Int64, accepted: UInt64, acknowledged: UInt64)]
@@ -19,7 +19,7 @@ final class QueueHistory: Sendable {
     /// Takes samples until the task is cancelled.
     func follow(_ backend: any Backend) async throws {
         while true {
-            // A replica that catches up would show the writes of hours as those of seconds.
+            // Skip samples during catch-up, when hours of writes are applied in seconds and would distort the rates.
             if backend.replicated?.replica.catchingUpTo == nil, let queues = try? await backend.view(.local).queues {
                 let sample = sample(queues, at: backend.time)
                 samples.withLock { $0 = $0.suffix(Self.samplesMax - 1) + [sample] }

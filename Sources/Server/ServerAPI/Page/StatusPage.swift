@@ -3,14 +3,14 @@ internal import Holdfast
 internal import RaftApply
 internal import TextFormats
 
-/// The page at `/`: three files that are part of the program, and that show the answer of `/overview`.
+/// The status page at `/`: three files that are embedded in the program and render the response of `/overview`.
 enum StatusPage {
-    /// The browser runs no other script, and reaches no other server, whatever a name or a message contains.
+    /// A content security policy that blocks foreign scripts and servers, whatever a region name or message contains.
     private static let policy =
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; "
         + "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-    /// The files have no data, so they need no token; the page asks for one itself.
+    /// The static files contain no data, so they need no token; the page prompts for one itself.
     static let routes = [
         route("/", "html", PackageResources.page_html), route("/page.css", "css", PackageResources.page_css),
         route("/page.js", "javascript", PackageResources.page_js),

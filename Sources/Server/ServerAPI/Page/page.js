@@ -26,29 +26,29 @@ function problemCard({ problem, next, isCommand }) {
   const [command, button] = [element("code", "", next), element("button", "", "Copy")];
   button.onclick = async () => {
     getSelection().selectAllChildren(command);
-    // Browsers give their clipboard only to pages with TLS, or from this machine.
+    // Browsers allow clipboard access only to pages that are served over TLS or from localhost.
     const isCopied = await navigator.clipboard?.writeText(next).then(() => true, () => false);
     button.textContent = isCopied || document.execCommand("copy") ? "Copied" : "Selected";
   };
   return element("div", "card", element("p", "", problem), element("div", "command", command, button));
 }
 
-// MARK: The picture of the regions
+// MARK: The diagram of the regions
 
 function troubles(region) {
   const failure = region.delivery?.failure;
   return [
     region.isPaused && `Paused: ${region.pauseReason || "no reason was given"}`,
-    failure && `Sends fail (${failure.reason}, attempt ${failure.attempt}): ${failure.message}`,
-    region.hasAddress === false && region.entries > 0 && "The sending node has no address for it.",
+    failure && `Delivery is failing (${failure.reason}, attempt ${failure.attempt}): ${failure.message}`,
+    region.hasAddress === false && region.entries > 0 && "No URL is configured for this region.",
     region.dead > 0 && counted(region.dead, "dead letter"),
-    region.needsResync && "It lacks writes that no replay brings.",
+    region.needsResync && "Needs a resync: it is missing writes that its queue cannot supply.",
   ].filter(Boolean);
 }
 
 function regionCard(region, status) {
   const leads = region.region === status.actingPrimary;
-  const role = leads ? `leads in epoch ${status.epoch}` : region.role === "demotedPrimary" ? "demoted" : "secondary";
+  const role = leads ? `primary in epoch ${status.epoch}` : region.role === "demotedPrimary" ? "demoted" : "secondary";
   const tone = { healthy: "good", recovering: "warning" }[region.state] ?? "bad";
   const failed = Object.values(region.delivery?.failed ?? {}).reduce((sum, count) => sum + count, 0);
   return element(
@@ -56,7 +56,7 @@ function regionCard(region, status) {
     element("h3", "", region.region),
     element("p", "", `${role}, `, element("strong", tone, region.state)),
     element("p", "faint",
-      region.entries ? `Lacks ${counted(region.entries, "write")}, the oldest for ${duration(region.oldestMs)}.` : "Its queue is empty.",
+      region.entries ? `${counted(region.entries, "write")} queued, the oldest for ${duration(region.oldestMs)}.` : "Its queue is empty.",
       failed > 0 && ` ${counted(failed, "failed send")} since ${status.leader} started.`),
     ...troubles(region).map((text) => element("p", "bad", text)));
 }
@@ -88,11 +88,11 @@ function chart(span, format, ...lines) {
     svg.append(line);
     return element("span", tone, `${name} `, element("strong", "", points.length ? format(points.at(-1)[1]) : "unknown"), " ");
   });
-  const axis = [`${duration(span)} ago`, `at most ${format(most)}`, "now"].map((text) => element("span", "", text));
+  const axis = [`${duration(span)} ago`, `peak ${format(most)}`, "now"].map((text) => element("span", "", text));
   return element("div", "", element("p", "", ...titles), svg, element("div", "axis", ...axis));
 }
 
-/** The growth of a counter in a second. Each rate covers some seconds, since a shorter time would be noise. */
+/** The rate of a counter per second, averaged over at least five seconds to smooth out noise. */
 function rates(samples, name) {
   return samples.flatMap((sample) => {
     const before = samples.findLast((other) => other.agoMs >= sample.agoMs + 5000);
@@ -103,7 +103,7 @@ function rates(samples, name) {
 function queueCard(region, history) {
   const samples = history.filter((sample) => sample.region === region.region);
   const values = (name) => samples.map((sample) => [sample.agoMs, sample[name]]);
-  // A replica that has just started knows less than an hour.
+  // A node that started recently has less than an hour of history.
   const span = Math.max(60000, history[0]?.agoMs ?? 0);
   return element("div", "card", element("h3", "", region.region), element(
     "div", "charts",
@@ -114,14 +114,14 @@ function queueCard(region, history) {
 
 function replicaCard(replica, status) {
   const isSilent = replica.silentMs > 10000;
-  const state = isSilent ? `silent for ${duration(replica.silentMs)}` : replica.member === status.leader ? "leads" : "follows";
+  const state = isSilent ? `silent for ${duration(replica.silentMs)}` : replica.member === status.leader ? "leader" : "follower";
   return element(
     "div", "card", element("h3", "", replica.member),
     element("p", "", element("strong", isSilent ? "bad" : "good", state), `, lag ${number(replica.lag)}`),
     element("p", "faint", replica.address ?? ""));
 }
 
-// MARK: Asking
+// MARK: Polling
 
 let [shownProblems, shownAt, timer] = [];
 
@@ -129,8 +129,8 @@ function show({ status, problems, history }) {
   shownAt = new Date().toLocaleTimeString();
   document.title = `${problems.length ? `(${problems.length}) ` : ""}Holdfast: ${status.member}`;
   const automatic = status.configuration ? ` Automatic failover is ${status.configuration.automaticFailover ? "on" : "off"}.` : "";
-  byID("summary").textContent = `${status.mode === "local" ? "Node" : "Replica"} ${status.member} answered at ${shownAt}.${automatic}`;
-  // New elements would drop a command that somebody is selecting.
+  byID("summary").textContent = `${status.mode === "local" ? "Node" : "Replica"} ${status.member}, updated at ${shownAt}.${automatic}`;
+  // Rebuild the list only if it has changed, because that would clear the user's selection of a command.
   if (shownProblems !== JSON.stringify(problems)) {
     shownProblems = JSON.stringify(problems);
     byID("problems").replaceChildren(...(problems.length ? problems.map(problemCard) : [element("p", "good", "No problems.")]));
@@ -154,7 +154,7 @@ async function refresh() {
     else if (token || answer.status !== 401) failure = body.error.message;
     if (!shownAt) byID("summary").textContent = "";
   } catch (error) {
-    failure = `The replica does not answer (${error.message}). Open this page on another one.`;
+    failure = `The node is not responding (${error.message}). If there are other replicas, open this page on one of them.`;
   }
   byID("failure").textContent = failure + (shownAt ? ` The figures below are from ${shownAt}.` : "");
   byID("failure").hidden = !failure;

@@ -11,7 +11,11 @@ extension Route {
             "Lists dead letters in order, up to about a megabyte.",
             [
                 .region, .from, .max,
-                Parameter("values", .choice(ValueForm.allCases.map(\.rawValue)), "The form of the values."),
+                Parameter(
+                    "values",
+                    .choice(ValueForm.allCases.map(\.rawValue)),
+                    "How values are encoded in the response."
+                ),
             ]
                 + selection + [.consistency],
             returns: .lines(.entry + ["cause": .text, "attempts": .count, "parkedAtMs": .integer, "reason": .text])
@@ -19,10 +23,10 @@ extension Route {
         .post(
             "/dlq/retry",
             .operate,
-            "Queues dead letters again, unless the queue has newer writes of their keys.",
+            "Requeues dead letters. Fails if the queue has newer writes to the same keys.",
             [.region] + selection + [
-                Parameter("dropReplaced", .flag, "Discard the letters whose key has a newer write."),
-                Parameter("force", .flag, "Retry those letters too."), .epoch,
+                Parameter("dropReplaced", .flag, "Discard the dead letters whose key has a newer write."),
+                Parameter("force", .flag, "Retry dead letters even if their key has a newer write."), .epoch,
             ],
             returns: .json(["region": .region, "retried": .count, "dropped?": .count, "dead": .count])
         ) { api, request in .json(try await DeadLetterRequest(api, request).retry()) },
@@ -36,8 +40,8 @@ extension Route {
     ]
 
     private static let selection: [Parameter] = [
-        Parameter("position", .count, "Only the letter at this position.").repeatable, .key,
-        Parameter("all", .flag, "All letters."),
+        Parameter("position", .count, "Selects the dead letter at this position.").repeatable, .key,
+        Parameter("all", .flag, "Selects all dead letters."),
     ]
 }
 
@@ -47,7 +51,7 @@ private struct DeadLetterRequest {
     private let request: APIRequest
     private let region: RegionID
     private let selection: DeadLetterSelection
-    /// Whether the request names the letters, or says `all=true`.
+    /// Whether the request selects dead letters explicitly, by position, by key or with `all=true`.
     private let isNamed: Bool
 
     private var query: Query { request.query }
@@ -103,9 +107,9 @@ private struct DeadLetterRequest {
         .object([("region", region.json)] + counts.all + [("dead", try await store.statistics(of: region).dead.json)])
     }
 
-    /// The store; throws if the request selects nothing, or a position without a dead letter.
+    /// Validates the selection and returns the store; throws if it is missing or a position has no dead letter.
     private func checkedStore() async throws -> ReplayStore {
-        // A stale client should learn that first. The commands check the epoch again, in their transactions.
+        // Report a stale epoch before any other error. The commands check it again inside their transactions.
         try await api.checkEpoch(request)
         guard isNamed else {
             throw BadRequest("Select dead letters with 'position' (can be repeated), 'key' or 'all=true'.")

@@ -25,7 +25,7 @@ extension Route {
         .post(
             "/configure",
             .operate,
-            "Creates the deployment, or changes the named settings.",
+            "Creates the deployment, or changes the settings that the body contains.",
             [.epoch],
             body: .json([
                 "local?": .region, "regions?": .list(.region), "add?": .list(.region), "remove?": .list(.region),
@@ -69,10 +69,11 @@ extension Route {
         .post(
             "/readmit",
             .operate,
-            "Lets a demoted region become the primary again.",
+            "Makes a demoted primary a secondary again, so that it can be promoted.",
             [
-                .region, Parameter("maximumPending", .count, "The most writes that may still be queued for it."),
-                Parameter("force", .flag, "Readmit it although it lacks writes."), .epoch,
+                .region,
+                Parameter("maximumPending", .count, "The maximum number of writes that may still be queued for it."),
+                Parameter("force", .flag, "Readmit the region even if it is missing writes."), .epoch,
             ],
             returns: .json(.events)
         ) { api, request in

@@ -9,7 +9,7 @@ extension Route {
         .get(
             "/plan",
             .read,
-            "Shows which region would lead after a failover, and what each region lacks.",
+            "Shows which region a failover would promote, and which writes each region is missing.",
             [.consistency],
             returns: .json(.lead + ["next?": .text])
         ) { api, request in .json(try await api.planWithCommand(try request.query.consistency())) },
@@ -18,18 +18,34 @@ extension Route {
             .operate,
             "Declares the acting primary failed, and promotes another region.",
             [
-                .region, Parameter("to", .region, "The region to promote instead of the next one."),
-                Parameter("force", .flag, "With 'to': promote it even if it is silent or in no tier."), .epoch,
-                Parameter("primaryIsOff", .count, "Finish the failover with this closing at once."), reason,
+                .region, Parameter("to", .region, "The region to promote instead of the planned successor."),
+                Parameter(
+                    "force",
+                    .flag,
+                    "With 'to': promote that region even if it sends no heartbeats or is in no tier."
+                ), .epoch,
+                Parameter(
+                    "primaryIsOff",
+                    .count,
+                    """
+                    The number of a pending failover to complete without waiting for the lease to expire. Use it \
+                    only if the old primary is certainly stopped.
+                    """
+                ), reason,
             ],
             returns: .json(promotion)
         ) { api, request in try await api.fail(request) },
         .post(
             "/switchover",
             .operate,
-            "Moves the lead to a region, without losing a write.",
+            "Makes a region the primary in a planned switchover, without losing a write.",
             [
-                .region, .epoch, Parameter("withinMs", .count, "How long to wait for the region; 5,000 by default."),
+                .region, .epoch,
+                Parameter(
+                    "withinMs",
+                    .count,
+                    "How long to wait for the region to catch up, in milliseconds; 5,000 by default."
+                ),
                 reason,
             ],
             returns: .json(promotion)
@@ -42,8 +58,11 @@ extension Route {
         .get(
             "/lead",
             .read,
-            "Shows the acting primary, and a change that is under way.",
-            [Parameter("after", .count, "Wait up to 50 seconds for an epoch above this one."), .consistency],
+            "Shows the acting primary, and any pending failover or switchover.",
+            [
+                Parameter("after", .count, "Long poll: wait up to 50 seconds for an epoch above this one."),
+                .consistency,
+            ],
             returns: .json(
                 .lead + [
                     "closing?": [
@@ -58,7 +77,11 @@ extension Route {
             "Requests a lease for a region.",
             [
                 .region, Parameter("process", .count, "A random number that identifies the process."),
-                Parameter("drained", .count, "Confirms this closing: the process has queued all its writes."), .epoch,
+                Parameter(
+                    "drained",
+                    .count,
+                    "The number of a pending change of primary, to confirm that the process has queued all its writes."
+                ), .epoch,
             ],
             returns: .json(
                 .lead + ["validMs": .integer, "againMs": .integer, "asksDrained?": .flag, "closing?": .count]
@@ -91,7 +114,7 @@ extension NodeAPI {
         return machine.plan(view.queues, hasWAL: hasWAL, now: backend.time)
     }
 
-    /// The plan, with the command that carries it out, or with the one that lets a silent region lead.
+    /// Returns the plan with the next command: the failover, or a heartbeat that makes a silent region eligible.
     fileprivate func planWithCommand(_ consistency: ReadConsistency) async throws -> JSON {
         let plan = try await plan(consistency)
         let path =
@@ -104,11 +127,11 @@ extension NodeAPI {
     fileprivate func leadChange(_ request: APIRequest) throws -> LeadChange {
         let reason = request.query["reason"] ?? ""
         guard reason.utf8.count <= LeadCause.bytesMax else {
-            throw BadRequest("'reason' has more than \(LeadCause.bytesMax) bytes. Nothing was changed.")
+            throw BadRequest("'reason' is longer than \(LeadCause.bytesMax) bytes. Nothing was changed.")
         }
         return LeadChange(try backend.requireTarget(), cause: LeadCause(by: request.caller, reason: reason)) {
             progress in
-            backend.logger.notice("The change of the lead waits: \(progress)")
+            backend.logger.notice("Waiting to change the primary: \(progress)")
         }
     }
 
@@ -128,7 +151,7 @@ extension NodeAPI {
             else {
                 throw error
             }
-            // During an incident, the response must be enough to go on.
+            // Include the next command, so that an operator can act on this response alone during an incident.
             return .json(.object([("error", .object(error.members + [("next", next)]))]), error.httpStatus)
         }
     }
@@ -146,7 +169,7 @@ extension NodeAPI {
         return .object(Lead(machine).members.all + [("closing", more.json)])
     }
 
-    /// A change of the acting primary, with what the new one lacks.
+    /// Builds the response to a change of primary, including the writes that the new primary is missing.
     fileprivate func response(_ promotion: Promotion) async -> APIResponse {
         let members: JSONFields = [
             "epoch": promotion.epoch, "actingPrimary": promotion.promoted, "events": promotion.events,

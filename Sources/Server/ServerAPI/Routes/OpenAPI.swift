@@ -4,10 +4,11 @@ internal import TextFormats
 /// The OpenAPI 3.1 document of all routes.
 enum OpenAPI {
     private static let errors = [
-        400: "The request is invalid.", 401: "The token is missing or unknown.", 403: "The token has too low a role.",
-        404: "The region or the dead letter does not exist.", 408: "The request has stalled.",
-        409: "The present state does not allow the request.", 413: "The request or its result is too large.",
-        500: "The store is damaged, or its disk has failed.", 503: "Nothing was changed. Repeat the request later.",
+        400: "The request is invalid.", 401: "The token is missing or unknown.",
+        403: "The token's role is insufficient.",
+        404: "The region or the dead letter does not exist.", 408: "The request timed out.",
+        409: "The current state does not allow the request.", 413: "The request or its result is too large.",
+        500: "The store is damaged, or its disk has failed.", 503: "Nothing was changed. Retry the request later.",
         504: "The outcome is unknown.", 507: "A limit is reached, or the disk is full.",
     ]
 
@@ -36,7 +37,7 @@ enum OpenAPI {
             parameters.append(["name": "name", "in": "path", "required": true, "schema": Schema.text.json])
         }
         let body = content(route.body).map { ["required": true, "content": $0] as JSONFields }
-        // A node without a file of tokens needs none.
+        // The empty requirement makes the token optional, because a node without a token file needs none.
         let security = route.role.map { [["token": [$0.rawValue]], [:]] as [JSONFields] }
         return [
             "summary": route.summary, "parameters": parameters, "requestBody": body, "responses": responses(route),
@@ -63,7 +64,7 @@ enum OpenAPI {
         switch body {
         case .empty: nil
         case .json(let schema): ["application/json": ["schema": schema.json] as JSONFields]
-        // Version 3.1 cannot describe a sequence of objects. Version 3.2 calls this member `itemSchema`.
+        // OpenAPI 3.1 cannot describe a sequence of objects. Version 3.2 calls this field `itemSchema`.
         case .lines(let schema): ["application/json": ["x-itemSchema": schema.json] as JSONFields]
         case .other(let type): JSONFields([(type, .object([]))])
         }

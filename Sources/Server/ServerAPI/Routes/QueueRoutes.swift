@@ -8,7 +8,10 @@ extension Route {
         .post(
             "/append",
             .write,
-            "Queues writes for all named regions, or for none. The body is one write, an array, or lines.",
+            """
+            Queues writes atomically for all the given regions. The body is one write, an array of writes, or JSON \
+            lines.
+            """,
             [.region.repeatable, .epoch],
             body: .json(.write),
             returns: .json(
@@ -55,7 +58,10 @@ extension Route {
             "/drain",
             .write,
             "Removes entries and returns them. They are lost if the response does not arrive.",
-            [.region, Parameter("max", .count, "The most entries; a response has at most 768 KiB."), .epoch],
+            [
+                .region, Parameter("max", .count, "The maximum number of entries. A response is limited to 768 KiB."),
+                .epoch,
+            ],
             returns: .json(["region": .region, "entries": .list(.entry), "remaining": .count])
         ) { api, request in
             let (region, most) = (try request.query.region(), UInt32(clamping: try request.query.number("max") ?? .max))
@@ -70,7 +76,7 @@ extension Route {
             "Pauses the replay to a region; appends continue.",
             [
                 .region, Parameter("reason", .text, "Shown with the region's status."), .epoch,
-                Parameter("forMs", .count, "The length of the pause."),
+                Parameter("forMs", .count, "The duration of the pause, in milliseconds."),
                 Parameter("untilMs", .count, "The end of the pause, in milliseconds since 1970."),
             ],
             returns: .json(.events)
@@ -82,13 +88,15 @@ extension Route {
                     .events
             )
         },
-        .post("/resume", .operate, "Ends a pause.", [.region, .epoch], returns: .json(.events)) { api, request in
+        .post("/resume", .operate, "Resumes a paused replay.", [.region, .epoch], returns: .json(.events)) {
+            api,
+            request in
             api.response(try await api.perform(.resume(try request.query.region(), until: nil), request).events)
         },
         .get(
             "/replay",
             .read,
-            "Shows how a queue is replayed.",
+            "Shows the replay settings of a queue.",
             [.region, .consistency],
             returns: .json(.replaySettings)
         ) { api, request in
@@ -101,7 +109,7 @@ extension Route {
         .post(
             "/replay",
             .operate,
-            "Changes the named replay settings; null removes a limit.",
+            "Changes the replay settings that the body contains; null removes a limit.",
             [.region, .epoch],
             body: .json(.replaySettings),
             returns: .json(.replaySettings)
@@ -118,7 +126,8 @@ extension Route {
             .operate,
             "Deletes queued entries, or turns them into dead letters; the others keep their positions.",
             [
-                .region, Parameter("position", .count, "An entry's position; at most 256 of them.").repeatable.required,
+                .region,
+                Parameter("position", .count, "The position of an entry; at most 256 per request.").repeatable.required,
                 Parameter("park", .flag, "Keep the entries as dead letters."),
                 Parameter("reason", .text, "The reason, which the history records."), .epoch,
             ],
@@ -153,7 +162,10 @@ extension Route {
         .post(
             "/limits",
             .operate,
-            "Changes the named limits; null removes one. With dropOldest, the next append drops the excess.",
+            """
+            Changes the limits that the body contains; null removes a limit. With dropOldest, the next append \
+            drops the excess.
+            """,
             [ofLimits, .epoch],
             body: .json(limits),
             returns: .json(limits)
@@ -174,7 +186,7 @@ extension Route {
     private static let ofLimits = Parameter(
         "region",
         .region,
-        "The region; without it, only entries and bytes of all queues."
+        "The region. Omit it for the total limits of all queues, which cover only entries and bytes."
     )
     private static let limits: Schema = [
         "entries?": .count, "bytes?": .count, "ageMs?": .count, "overflow?": .choice(["reject", "dropOldest"]),
@@ -189,18 +201,18 @@ extension Route {
             ?? until.map { Timestamp(milliseconds: Int64(clamping: $0)) }
         guard let end, end <= now else { return end }
         throw BadRequest(
-            "The pause would end at \(end.milliseconds), but the store's time is \(now.milliseconds) already."
+            "The pause would end in the past: at \(end.milliseconds), while the store's time is \(now.milliseconds)."
         )
     }
 
-    /// The writes of a body, with identities or without: lines, an array, or any other form that 'holdfast append' takes.
+    /// Parses a body in any form that `holdfast append` accepts, separating writes with an identity from those without.
     private static func writes(in body: [UInt8]) throws -> (known: [OutstandingWrite], new: [NewWrite]) {
         var splitter = ObjectSplitter(lengthMax: APIRequest.bodyBytesMax)
         var decoder = InputWrites()
         var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
         var rest = body[...]
         while true {
-            // Parse the body in pieces, so that it is not in memory twice.
+            // Parse the body in chunks, to avoid a second copy of it in memory.
             let piece = Array(rest.prefix(256 << 10))
             rest = rest.dropFirst(piece.count)
             do throws(ForeignInput) {

@@ -2,7 +2,7 @@ internal import Holdfast
 internal import RaftApply
 internal import TextFormats
 
-// The answers of the HTTP API, with the same names as in the output of the tool `holdfast`.
+// The response bodies of the HTTP API, which use the same field names as the output of `holdfast`.
 
 extension AcknowledgeReceipt {
     var json: JSON {

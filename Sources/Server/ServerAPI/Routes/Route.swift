@@ -1,6 +1,6 @@
 internal import Holdfast
 
-/// A route of the HTTP API; the dispatch, the checks of roles and parameters, and the OpenAPI document all use it.
+/// A route of the HTTP API, from which dispatch, authorisation, parameter checks and the OpenAPI document derive.
 struct Route: Sendable {
     typealias Handler = @Sendable (NodeAPI, APIRequest) async throws -> APIResponse
 
@@ -16,10 +16,10 @@ struct Route: Sendable {
     let method: String
     /// Ends with `{name}` if the last component is a parameter.
     let path: String
-    /// The least role of a client; nil if everyone may use the route.
+    /// The minimum role that a client needs; nil if the route needs no token.
     let role: Role?
     let summary: String
-    /// Nil if any parameter is ignored, because probes and scrapers may add their own.
+    /// The allowed parameters; nil to ignore all parameters, because probes and scrapers may add their own.
     let parameters: [Parameter]?
     let body: Content
     let response: Content
@@ -80,7 +80,7 @@ struct Route: Sendable {
             }
     }
 
-    /// Refuses an unknown or repeated parameter, since a misspelled condition would guard nothing.
+    /// Rejects unknown and repeated parameters, because a misspelled `epoch` would silently disable fencing.
     func checkParameters(of request: APIRequest) throws(BadRequest) {
         guard let parameters else { return }
         var seen: Set<String> = []
@@ -93,11 +93,11 @@ struct Route: Sendable {
                 throw BadRequest("'\(name)' is given twice. Nothing was changed.")
             }
         }
-        // `curl -d epoch=3` sends the condition in the body.
+        // `curl -d epoch=3` puts the parameter in the body, where it would be ignored.
         guard method == "POST", case .empty = body else { return }
         let text = String(decoding: request.body.prefix(64), as: UTF8.self).filter { !$0.isWhitespace }
         guard !["", "{}", "null"].contains(text) else { return }
-        throw BadRequest("\(path) takes no body: write its parameters behind the path. Nothing was changed.")
+        throw BadRequest("\(path) takes no body: put its parameters in the query string. Nothing was changed.")
     }
 }
 
@@ -123,13 +123,16 @@ struct Parameter: Sendable {
     }
 
     static let region = Self("region", .region, "The region.").required
-    static let epoch = Self("epoch", .count, "Refuse the request unless this is the current epoch.")
+    static let epoch = Self("epoch", .count, "A fencing token: the request fails unless this is the current epoch.")
     static let consistency = Self(
         "consistency",
         .pattern("^(linearizable|local|[0-9]+)$"),
-        "How fresh the read of a replica is: linearizable (the default), local, or at least this index."
+        """
+        The read consistency on a replica: linearizable (the default), local, or a log index that must have been \
+        applied.
+        """
     )
-    static let max = Self("max", .count, "The most entries; 256 by default.")
-    static let from = Self("from", .count, "The first position.")
+    static let max = Self("max", .count, "The maximum number of entries; 256 by default.")
+    static let from = Self("from", .count, "The position at which to start.")
     static let key = Self("key", .text, "Only writes with this key.")
 }

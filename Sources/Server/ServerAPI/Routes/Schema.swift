@@ -3,7 +3,7 @@ internal import TextFormats
 
 /// A JSON Schema.
 ///
-/// A dictionary literal is an object. A member whose name ends with `?` can be absent or null.
+/// A dictionary literal describes an object. A field whose name ends with `?` can be absent or null.
 struct Schema: Sendable, ExpressibleByDictionaryLiteral {
     private var keywords: JSONFields
     private var properties: [(name: String, schema: Schema)] = []
@@ -15,7 +15,7 @@ struct Schema: Sendable, ExpressibleByDictionaryLiteral {
         self.properties = properties
     }
 
-    /// An object with the members of both.
+    /// An object with the fields of both schemas.
     static func + (first: Self, second: Self) -> Self {
         var both = first
         both.properties += second.properties

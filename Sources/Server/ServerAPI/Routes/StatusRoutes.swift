@@ -8,7 +8,7 @@ extension Route {
         .get(
             "/live",
             nil,
-            "Checks whether the process works; otherwise restart it.",
+            "Liveness check. Restart the process if it fails.",
             nil,
             returns: .json(["live": .flag, "member": .text, "message?": .text])
         ) {
@@ -18,14 +18,20 @@ extension Route {
         .get(
             "/ready",
             nil,
-            "Checks whether the node can serve requests.",
+            "Readiness check: whether the node can serve requests.",
             nil,
             returns: .json([
                 "ready": .flag, "member": .text, "appliedIndex": .count, "lastIndex?": .count, "reason?": .text,
                 "message?": .text,
             ])
         ) { api, _ in await api.ready() },
-        .get("/health", nil, "Checks whether the node works without help.", nil, returns: .other(type: "text/plain")) {
+        .get(
+            "/health",
+            nil,
+            "Health check, which fails if the store has stopped or the replica is waiting for a snapshot.",
+            nil,
+            returns: .other(type: "text/plain")
+        ) {
             api,
             _ in api.health()
         },
@@ -47,7 +53,13 @@ extension Route {
                     "history": .list(["region": .region, "agoMs": .integer, "entries": .count, "oldestMs": .integer]),
                 ])
             ) { api, _ in .json(try await api.overview()) },
-            .get("/deliveries", .read, "Shows the results of this node's sends.", [], returns: .json(.list(delivery))) {
+            .get(
+                "/deliveries",
+                .read,
+                "Shows this node's delivery failures for each region.",
+                [],
+                returns: .json(.list(delivery))
+            ) {
                 api,
                 _ in
                 .json(api.deliveries.json(api.backend.isSending ? try await api.backend.view(.local).queues : []))
@@ -60,7 +72,7 @@ extension Route {
             .get(
                 "/openapi.json",
                 .read,
-                "Returns this description.",
+                "Returns this OpenAPI document.",
                 nil,
                 returns: .json(["openapi": .text, "paths": [:]])
             ) { api, _ in

@@ -5,7 +5,7 @@ private import StoreTools
 internal import TextFormats
 
 extension Route {
-    /// The routes for Holdfast's own clients: `HTTPLink`, and the tool with a URL.
+    /// The routes for Holdfast's own clients: `HTTPLink`, and `holdfast` when it is given a URL.
     static let tool: [Route] = [
         .post("/link", .write, "Executes a message of an HTTPLink.", [], body: message, returns: message) {
             api,
@@ -16,7 +16,7 @@ extension Route {
         .post(
             "/control",
             .read,
-            "Executes a message of the control protocol; each kind needs its own role.",
+            "Executes a message of the control protocol. The required role depends on the kind of message.",
             [],
             body: message,
             returns: message

@@ -1,13 +1,13 @@
 package import RaftApply
 internal import TextFormats
 
-/// The leading replica, and the progress of each replica, as stored in etcd.
+/// The leader and the progress of each replica, as stored in etcd.
 package struct ClusterProgress: Sendable {
     struct Member: Sendable {
         var report: MemberReport
         /// The address of its HTTP API; nil if the replica has not registered one.
         var address: String?
-        /// By how many indices the state on its disk is behind that of the most advanced replica.
+        /// How many log entries its synced state is behind that of the most advanced replica.
         var lag: UInt64
         /// How much older its report is than the newest one.
         var silentMilliseconds: Int64
@@ -15,7 +15,7 @@ package struct ClusterProgress: Sendable {
 
     /// The index of the log's last entry.
     var lastIndex: UInt64
-    /// The name of the replica that leads; nil while none does.
+    /// The name of the leader; nil while there is none.
     var leader: String?
     /// Every replica, sorted by name.
     var members: [Member]
@@ -57,7 +57,7 @@ extension ReplicaSpace {
     }
 }
 
-/// Returns the result of `body`, or nil if it takes longer; then `body` is cancelled.
+/// Returns the result of `body`, or cancels it and returns nil if it does not finish within the timeout.
 package func within<Value: Sendable>(
     _ milliseconds: Int64,
     _ body: @escaping @Sendable () async -> Value?

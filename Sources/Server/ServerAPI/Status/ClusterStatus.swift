@@ -1,6 +1,6 @@
 internal import TextFormats
 
-/// The answer to `GET /status`, from which the command `status` makes its tables.
+/// The response to `GET /status`, from which `holdfast-node status` builds its tables.
 package struct ClusterStatus: Decodable {
     struct Configuration: Decodable {
         var automaticFailover: Bool
@@ -10,7 +10,7 @@ package struct ClusterStatus: Decodable {
     struct Log: Decodable {
         var endpoints: [String]
         var prefix: String
-        /// Why etcd takes no writes, although it answers; nil while it takes them.
+        /// The reason why etcd is rejecting writes although it responds; nil while it accepts them.
         var writeFailure: String?
     }
 
@@ -27,7 +27,7 @@ package struct ClusterStatus: Decodable {
     struct Disk: Decodable {
         var freeBytes: UInt64
         var totalBytes: UInt64
-        // Only a replica has the rest.
+        // Only replicas report the following fields.
         var reserveBytes: UInt64?
         var isWaiting: Bool?
     }
@@ -51,12 +51,12 @@ package struct ClusterStatus: Decodable {
         var pauseReason: String
         var needsResync: Bool
         var replay: Settings
-        /// Whether the leading replica sends to this region; nil if that replica could not be asked.
+        /// Whether the leader has a URL for this region; nil if the leader could not be reached.
         var hasAddress: Bool?
         var delivery: Delivery?
         /// Nil unless the deployment has a write-ahead log.
         var database: Database?
-        /// The used share of the nearest limit; nil without limits.
+        /// The fraction that is used of the limit that is closest to being reached; nil without limits.
         var limitUse: Double?
     }
 
@@ -93,7 +93,7 @@ package struct ClusterStatus: Decodable {
     var member: String
     var appliedIndex: UInt64
     var lastIndex: UInt64?
-    /// Nil if an older replica has answered.
+    /// Nil for a local store, or if the replica runs an older version.
     var log: Log?
     var leader: String?
     var epoch: UInt64?
@@ -101,17 +101,17 @@ package struct ClusterStatus: Decodable {
     var configuration: Configuration?
     var replicas: [Replica]
     var regions: [Region]
-    /// What strangers can do with the HTTP API of the replica that answers; nil if nothing.
+    /// A warning if other machines can reach this node's API without both TLS and authentication; nil otherwise.
     var exposure: String?
     /// What is wrong with the certificates or tokens of that replica; nil if nothing.
     var credentialsProblem: String?
     /// Why that node does not use its configuration file; nil if it does.
     var configurationProblem: String?
-    // Earlier releases do not send the rest.
+    // Earlier releases do not send the following fields.
     var mode: String?
     var needsCredentials: Bool?
     var certificates: [Certificate]?
-    /// The disk of the node that answers.
+    /// The disk of the node that was queried.
     var disk: Disk?
 
     var isLocal: Bool { mode == "local" }
@@ -120,8 +120,8 @@ package struct ClusterStatus: Decodable {
 extension ClusterStatus {
     /// The output for a terminal: the tables, then the problems.
     package func table(_ problems: [Problem]) -> [String] {
-        let sender = isLocal ? "It has a local store" : leader.map { "\($0) leads" } ?? "No replica is known to lead"
-        var lines = ["\(member) answers. \(sender)."]
+        let sender = isLocal ? "It has a local store" : leader.map { "The leader is \($0)" } ?? "No leader is known"
+        var lines = ["Status from \(member). \(sender)."]
         if let epoch, let actingPrimary {
             let automatic = configuration?.automaticFailover == true ? "on" : "off"
             lines[0] += " Acting primary: \(actingPrimary), epoch \(epoch). Automatic failover: \(automatic)."
@@ -191,8 +191,8 @@ extension ClusterStatus.Settings {
             case (let most?, "halt"): "refused \(most) times: pauses"
             case (let most?, _): "refused \(most) times: dead letter"
             }
-        return "\(refusal); \(batchEntries) a batch, \(duration(timeoutMs))"
-            + (rate.map { ", \($0) a second" } ?? "")
+        return "\(refusal); \(batchEntries) per batch, timeout \(duration(timeoutMs))"
+            + (rate.map { ", \($0) per second" } ?? "")
     }
 }
 

@@ -9,7 +9,7 @@ extension NodeAPI {
     /// How long etcd may take to return the log's last index, and then the replica to apply it.
     private static let (logMilliseconds, catchUpMilliseconds): (Int64, Int64) = (1000, 500)
 
-    /// Whether the node works without help; an outage of etcd alone does not change the answer.
+    /// Fails if the store has stopped or the replica is waiting for a snapshot, but not for an etcd outage alone.
     func health() -> APIResponse {
         let replica = backend.replicated?.replica
         let missing = replica?.missingSnapshot.map { "waits for a snapshot that is newer than index \($0)" }
@@ -22,16 +22,17 @@ extension NodeAPI {
         )
     }
 
-    /// Whether the process works; if it does not, a supervisor should restart it.
+    /// The liveness check; if it fails, a supervisor should restart the process.
     func live() -> APIResponse {
         let failure = backend.failure
         let members: JSONFields = ["live": failure == nil, "member": backend.name, "message": failure.map { "\($0)" }]
         return .json(members.json, failure == nil ? 200 : 503)
     }
 
-    /// Whether the node can serve requests.
+    /// The readiness check, which succeeds if the node can serve requests.
     ///
-    /// A replica must have applied everything that the log had at the time of the request, and the log must take writes.
+    /// A replica must have applied every entry that the log had when the request arrived, and the log must accept
+    /// writes.
     func ready() async -> APIResponse {
         var last: UInt64? = 0
         if let cluster = backend.replicated?.cluster {
@@ -57,12 +58,14 @@ extension NodeAPI {
         if let missing = replica.missingSnapshot {
             return (
                 "needsSnapshot",
-                "The log was trimmed beyond this replica's state, and there is no snapshot newer than "
-                    + "index \(missing) yet. The replica tries again."
+                """
+                The log was trimmed beyond this replica's state, and there is no snapshot newer than index \
+                \(missing) yet. The replica will retry.
+                """
             )
         }
         do throws(HoldfastError) { try replica.checkNotWaitingForSpace() } catch { return ("full", error.message) }
-        guard let last else { return ("logUnavailable", "etcd does not answer.") }
+        guard let last else { return ("logUnavailable", "etcd is not responding.") }
         if let failure = await backend.writeFailure() { return ("logUnavailable", "etcd takes no writes: \(failure)") }
         guard await within(catchUpMilliseconds, { try? await replica.wait(for: .index(last)) }) == nil else {
             return nil

@@ -17,13 +17,13 @@ extension NodeAPI {
         addProblems(view, to: &exposition)
         if let disk = try? FileSystem.space(at: backend.path) {
             exposition.add("holdfast_disk_free_bytes", "The free space on the disk of this node.", disk.free)
-            exposition.add("holdfast_disk_size_bytes", "The size of that disk.", disk.total)
+            exposition.add("holdfast_disk_size_bytes", "The total size of this node's disk.", disk.total)
         }
         deliveries.add(to: &exposition, backend.isSending ? view.queues : [])
         exposition.add(
             "holdfast_failovers_total",
             .counter,
-            help: "Failovers through this replica, by reason.",
+            help: "Failovers that this node carried out, by reason.",
             FailoverReason.allCases.map { ([("reason", $0.rawValue)], .whole(failovers($0))) }
         )
         exposition.add(
@@ -66,7 +66,7 @@ extension NodeAPI {
         exposition.add(
             MetricName.queueGrowth.rawValue,
             .gauge,
-            help: "How many entries the queue has more than a minute ago.",
+            help: "The increase in the number of queued entries over the last minute.",
             view.queues.map { queue in
                 ([("region", queue.region.rawValue)], .whole(Self.growth.withLock { $0.note(queue, now: now) }))
             }
@@ -102,7 +102,7 @@ extension Exposition {
 }
 
 extension ReplicaBackend {
-    /// How long etcd may take to answer; otherwise, the metrics of the cluster are left out.
+    /// The timeout for reading from etcd, after which the cluster's metrics are omitted.
     private static let logMilliseconds: Int64 = 1000
 
     fileprivate func add(to exposition: inout Exposition) async {
@@ -112,15 +112,15 @@ extension ReplicaBackend {
             "1 if the replica has stopped; its log has the reason.",
             failure == nil ? 0 : 1
         )
-        exposition.add("holdfast_replica_leading", "1 while the replica leads.", replica.isLeading ? 1 : 0)
+        exposition.add("holdfast_replica_leading", "1 while this replica is the leader.", replica.isLeading ? 1 : 0)
         exposition.add(
             "holdfast_replica_trim_failing",
-            "1 while the leading replica cannot trim the log, so that it grows.",
+            "1 while the leader cannot trim the log, which therefore grows.",
             replica.trimFailure == nil ? 0 : 1
         )
         let look = await look(within: Self.logMilliseconds)
         let takesWrites = look == nil ? false : await writeFailure() == nil
-        exposition.add("holdfast_log_reachable", "1 while etcd takes the writes of this replica.", takesWrites ? 1 : 0)
+        exposition.add("holdfast_log_reachable", "1 while etcd accepts writes from this replica.", takesWrites ? 1 : 0)
         look?.add(to: &exposition)
     }
 }
@@ -130,13 +130,13 @@ extension ClusterProgress {
         exposition.add(
             "holdfast_leader",
             .gauge,
-            help: "1 for the leading replica, 0 for the others.",
+            help: "1 for the leader, 0 for every other replica.",
             members.map { ([("member", $0.report.member)], .whole($0.report.member == leader ? 1 : 0)) }
         )
         exposition.add(
             "holdfast_replica_lag",
             .gauge,
-            help: "Log entries on disk behind the furthest replica.",
+            help: "Log entries by which the replica's synced state lags behind the most advanced replica.",
             members.map { ([("member", $0.report.member)], .whole($0.lag)) }
         )
         exposition.add(

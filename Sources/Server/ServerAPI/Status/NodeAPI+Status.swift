@@ -3,9 +3,9 @@ private import Platform
 internal import RaftApply
 internal import TextFormats
 
-/// The status of all replicas and all regions, as far as this node can find it out.
+/// The status of all replicas and all regions, as seen from this node.
 extension NodeAPI {
-    /// How long etcd may take to answer, and then the leading replica.
+    /// The timeouts for querying etcd, and then the leader.
     private static let (logMilliseconds, leaderMilliseconds): (Int64, Int64) = (2000, 2000)
 
     func status() async throws -> JSON {
@@ -66,7 +66,7 @@ extension NodeAPI {
         return regions
     }
 
-    /// The results of the sending node's deliveries, by region; nil if that node cannot be asked.
+    /// The delivery results by region, from the node that delivers; nil if that node cannot be reached.
     private func sends(_ look: ClusterProgress?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
         var answer: JSON?
         if backend.isSending {

@@ -1,11 +1,11 @@
 internal import Holdfast
 package import TextFormats
 
-/// A problem, and the next command.
+/// A problem, and what the operator should do next.
 package struct Problem {
     var text: String
     var next: String
-    /// Whether `next` is a command that runs as it is, and not an instruction.
+    /// Whether `next` is a shell command that can be run unchanged, rather than advice in prose.
     var isCommand: Bool
 
     init(text: String, next: String) { (self.text, self.next, isCommand) = (text, next, true) }
@@ -16,16 +16,16 @@ package struct Problem {
 }
 
 extension ClusterStatus {
-    /// A replica counts as away if it has sent no report for this time.
+    /// A replica is reported as down if it has not reported its progress for this long.
     private static let silentMilliseconds: Int64 = 10_000
     /// A certificate is a problem from two weeks before it expires.
     private static let renewalMilliseconds: Int64 = 14 * 86_400_000
 
-    /// The problems, those of the cluster first; `address` is the HTTP API that was asked.
+    /// Returns all problems, starting with those of the cluster; `address` is the URL that was queried.
     package func problems(_ address: String) -> [Problem] {
         (clusterProblems(address) + nodeProblems + regions.flatMap { problems(of: $0, address) }).map { problem in
             var problem = problem
-            // The commands do not contain the operator's token or certificate.
+            // The commands omit the operator's token and certificate, so they cannot be run unchanged.
             if needsCredentials == true, !problem.next.hasPrefix("etcdctl") { problem.isCommand = false }
             return problem
         }
@@ -36,8 +36,10 @@ extension ClusterStatus {
             return [
                 Problem(
                     text:
-                        "etcd does not answer \(member). Changes are refused, no queue is sent, and this status is the last that "
-                        + "\(member) knew. It continues by itself when etcd is back.",
+                        """
+                        etcd is not responding to \(member). Changes are rejected, no queue is delivered, and \
+                        this status is the last that \(member) saw. It recovers automatically when etcd is back.
+                        """,
                     next: "\(etcdctl) endpoint status -w table"
                 )
             ]
@@ -46,7 +48,10 @@ extension ClusterStatus {
         if leader == nil {
             problems.append(
                 Problem(
-                    text: "No replica leads, so no queue is sent. If a replica works, it takes the lead within 10 s.",
+                    text: """
+                        There is no leader, so no queue is delivered. If any replica is working, it becomes the \
+                        leader within 10 s.
+                        """,
                     next: "holdfast-node status --node \(quoted(address))"
                 )
             )
@@ -69,13 +74,15 @@ extension ClusterStatus {
             problems.append(
                 Problem(
                     text: "Other machines reach the HTTP API of \(member). \(exposure)",
-                    advice: "restart \(nodes) with --http-certificate, --http-key and --http-tokens: see the guide "
-                        + "'Run on etcd'"
+                    advice: """
+                        restart \(nodes) with --http-certificate, --http-key and --http-tokens; see \
+                        Documentation/RunOnEtcd.md
+                        """
                 )
             )
         }
         if isLocal, let problem = disk?.problem(of: member) { problems.append(problem) }
-        let reload = "the file on \(member); it is read again without a restart"
+        let reload = "the file on \(member); it is reloaded without a restart"
         for problem in [credentialsProblem, configurationProblem].compactMap(\.self) {
             problems.append(
                 Problem(text: "\(isLocal ? "Node" : "Replica") \(member): \(problem)", advice: "correct \(reload)")
@@ -98,7 +105,7 @@ extension ClusterStatus {
 
     private func writes(_ failure: String) -> Problem {
         let text =
-            "etcd takes no writes: each change is refused, no queue gets shorter, and no region fails over. \(failure)"
+            "etcd is rejecting writes, so all changes fail, no queue shrinks, and no failover is possible. \(failure)"
         guard failure.contains("NOSPACE") else {
             return Problem(text: text, next: "\(etcdctl) endpoint status -w table")
         }
@@ -121,7 +128,8 @@ extension ClusterStatus {
         if let problem = replica.disk?.problem(of: "replica \(replica.member)") { return problem }
         guard replica.missingSnapshot != nil else { return nil }
         return Problem(
-            text: "Replica \(replica.member) waits for a snapshot. The leader will publish one; to do it now:",
+            text:
+                "Replica \(replica.member) is waiting for a snapshot. The leader will publish one. To publish one now:",
             next: "curl -d '' \(quoted(address + "/snapshot"))"
         )
     }
@@ -134,7 +142,7 @@ extension ClusterStatus {
             found.contains(problem) ? text(region, address) : nil
         }
         let delivery = ifFound(.paused, paused) ?? ifFound(.noAddress, unaddressed) ?? ifFound(.sendsFail, failing)
-        // A failed delivery explains the silence of a secondary, and a database has its own diagnosis.
+        // A delivery failure already explains a silent secondary, and a database has its own diagnosis.
         let silence = region.region == actingPrimary || !found.contains(.sendsFail) ? ifFound(.silent, silent) : nil
         let resync = database(region, address) ?? ifFound(.needsResync, resync)
         return [
@@ -150,18 +158,21 @@ extension ClusterStatus {
             let silence = "The acting primary \(region.region) is \(region.state): no heartbeats arrive"
             guard configuration?.automaticFailover != true else {
                 return Problem(
-                    text: "\(silence), and no other region can take the lead.",
-                    advice: "repair a region, and report it alive: POST /heartbeat?region=NAME"
+                    text: "\(silence), and no other region can be promoted.",
+                    advice: "repair a region, then send a heartbeat for it: POST /heartbeat?region=NAME"
                 )
             }
             return Problem(
-                text: "\(silence), and automatic failover is off. If it is gone, let another region lead:",
+                text: "\(silence), and automatic failover is off. If it is down, fail over to another region:",
                 next: "curl -d '' \(quoted(address + "/fail" + query + "&epoch=\(epoch ?? 0)"))"
             )
         }
         return Problem(
             text:
-                "\(region.region) is \(region.state): neither heartbeats nor responses arrive, so it cannot take the lead.",
+                """
+                \(region.region) is \(region.state): it sends no heartbeats and does not respond to deliveries, so \
+                it cannot be promoted.
+                """,
             advice: "check the region; when it is back: POST /heartbeat\(query)"
         )
     }
@@ -170,16 +181,19 @@ extension ClusterStatus {
         let query = "?region=\(region.region)"
         // A region that needs a resynchronisation cannot be readmitted before that.
         guard !region.needsResync else { return nil }
-        // Under load the queue is never empty, so allow for the writes that are on their way.
+        // Under load the queue is never empty, so allow for writes that are in flight.
         let most = FailoverMachine.advisedMaximumPending(region.entries)
         let pending = region.entries > 0 ? "&maximumPending=\(most)" : ""
         let received =
             region.entries > 0
-            ? "\(region.entries) writes are still on their way to it, the oldest for \(duration(region.oldestMs))"
+            ? "\(region.entries) writes are still queued for it, the oldest for \(duration(region.oldestMs))"
             : "it has received everything"
         return Problem(
             text:
-                "\(region.region) answers again after a failover, and \(received). It cannot take the lead until you readmit it:",
+                """
+                \(region.region) is responding again after a failover, and \(received). It cannot be promoted \
+                until you readmit it:
+                """,
             next: "curl -d '' \(quoted(address + "/readmit" + query + pending))"
         )
     }
@@ -195,7 +209,10 @@ extension ClusterStatus {
     private func unaddressed(_ region: Region, _ address: String) -> Problem {
         Problem(
             text:
-                "\(region.entries) writes for \(region.region) wait, because the \(isLocal ? "node" : "leader") has no address for this region.",
+                """
+                \(region.entries) writes for \(region.region) wait, because the \(isLocal ? "node" : "leader") has \
+                no address for this region.
+                """,
             advice: "start \(nodes) with --region \(region.region)=URL"
         )
     }
@@ -204,7 +221,10 @@ extension ClusterStatus {
         let percent = Int(min(region.limitUse ?? 0, 10) * 100)
         return Problem(
             text:
-                "The queue of \(region.region) is at \(percent) % of its limit. Beyond that, writes are refused or dropped.",
+                """
+                The queue of \(region.region) is at \(percent) % of its limit. Beyond that, writes are refused or \
+                dropped.
+                """,
             next: "curl \(quoted(address + "/limits?region=\(region.region)"))"
         )
     }
@@ -215,8 +235,10 @@ extension ClusterStatus {
         guard failure.reason == "refused" else {
             return Problem(
                 text:
-                    "\(region.region) does not accept writes, and \(region.entries) wait: \(failure.message). They are sent again "
-                    + "until it does.",
+                    """
+                    Delivery to \(region.region) is failing, with \(region.entries) writes queued: \
+                    \(failure.message). It is retried until it succeeds.
+                    """,
                 advice: "check the receiver of \(region.region)"
             )
         }
@@ -225,16 +247,20 @@ extension ClusterStatus {
         guard region.database == nil else {
             return Problem(
                 text:
-                    "\(region.region) cannot apply \(positionsText(failure)), and \(region.entries) writes wait: "
-                    + "\(failure.message). They are sent again until it can.",
+                    """
+                    \(region.region) cannot apply \(positionsText(failure)), with \(region.entries) writes queued: \
+                    \(failure.message). Delivery is retried until it succeeds.
+                    """,
                 advice: "check the program and the database of \(region.region)"
             )
         }
         let settings = #"'{"attemptsMax":5,"exhausted":"park"}'"#
         return Problem(
             text:
-                "\(region.region) refuses \(positionsText(failure))\(identity), and \(region.entries) writes wait: "
-                + "\(failure.message). Repair the receiver, or set the write aside as a dead letter:",
+                """
+                \(region.region) refuses \(positionsText(failure))\(identity), with \(region.entries) writes \
+                queued: \(failure.message). Repair the receiver, or set the write aside as a dead letter:
+                """,
             next: "curl -d \(settings) \(quoted(address + "/replay" + query))"
         )
     }
@@ -277,10 +303,13 @@ extension ClusterStatus.Disk {
         let reserve = reserveBytes ?? 0
         let effect: String
         if isWaiting == true {
-            effect = "It applies no entries until there is space, and then continues by itself."
+            effect = "It has stopped applying log entries, and resumes automatically when there is space."
         } else if reserve > 0, freeBytes <= reserve + reserve / 4 {
             effect =
-                "It reserves \(size(reserve)) for a snapshot and for acknowledgements; all replicas refuse appends that would use that."
+                """
+                It reserves \(size(reserve)) for a snapshot and for acknowledgements, and all replicas reject \
+                appends that would use this reserve.
+                """
         } else if freeBytes < totalBytes / 10 {
             effect = "Appends are refused when it fills up."
         } else {
@@ -288,13 +317,13 @@ extension ClusterStatus.Disk {
         }
         return Problem(
             text: "The disk of \(node) has \(size(freeBytes)) of \(size(totalBytes)) free. \(effect)",
-            advice: "free space on that disk or enlarge it, or let the regions receive their queues"
+            advice: "free up space on that disk, enlarge it, or let the regions catch up so that their queues shrink"
         )
     }
 }
 
 extension ClusterStatus.Region {
-    /// The facts for the health rules; nil if a newer node has sent an unknown role or state.
+    /// The input for the health rules; nil if a newer node has sent an unknown role or state.
     fileprivate var health: Health.Region? {
         guard let name = RegionID(utf8: region.utf8), let role = RegionRole(rawValue: role),
             let state = RegionState(rawValue: state)
