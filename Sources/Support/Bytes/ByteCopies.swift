@@ -20,7 +20,7 @@ extension Span where Element == UInt8 {
 }
 
 extension [UInt8] {
-    /// Whether the bytes come before `other` in the order of keys.
+    /// Whether these bytes sort before `other` in lexicographic order, which is the order of keys.
     package func precedes(_ other: [UInt8]) -> Bool {
         let order = unsafe withUnsafeBytes { bytes in
             unsafe other.withUnsafeBytes { others in
@@ -34,10 +34,10 @@ extension [UInt8] {
         return order < 0 || order == 0 && count < other.count
     }
 
-    /// The bytes that `fill` adds, at most `room` of them.
+    /// Creates an array from the bytes that `fill` appends, at most `room` of them.
     ///
-    /// It takes a quarter of the instructions of `init(capacity:initializingWith:)`, which looks up the type of its
-    /// memory in each call.
+    /// This takes a quarter of the instructions of `init(capacity:initializingWith:)`, which looks up type metadata on
+    /// every call.
     @inlinable package init(room: Int, _ fill: (inout OutputSpan<UInt8>) -> Void) {
         self = []
         append(addingCapacity: room, initializingWith: fill)
@@ -61,7 +61,7 @@ extension [UInt8] {
 
 /// Calls `body` with temporary memory, which is on the stack if it is small.
 ///
-/// `source`: The values that `body` reads. It gets them as an argument, since a closure copies what it captures.
+/// `source`: The values that `body` reads. They are passed as an argument, because capturing them would copy them.
 @inlinable package func withTemporaryBytes<Source, Value>(
     capacity: Int,
     _ source: Source,
@@ -98,7 +98,7 @@ extension OutputSpan where Element == UInt8 {
         }
     }
 
-    /// Adds the size of `bytes` in 4 bytes, and a copy of them; the span must have room for both.
+    /// Appends `bytes` with a 4-byte length prefix; the span must have room for both.
     @inlinable @inline(__always)
     @_lifetime(self: copy self)
     package mutating func append(sized bytes: Span<UInt8>) {

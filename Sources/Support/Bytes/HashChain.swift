@@ -4,11 +4,11 @@
 private import CXXHash
 
 extension OutputSpan<UInt8> {
-    /// Hashes one record for each key and value, in order, and returns the last hash.
+    /// Extends a hash chain by one record for each key and value, in order, and returns the last hash.
     ///
-    /// The output already has the first part of a record. All records share it, except for two fields: the hash of the
-    /// record before is in the first 16 bytes, and the record's number is at `offset`. The key and the value follow,
-    /// each after its size in 4 bytes.
+    /// The output must already contain the record header. All records share it, except for two fields: the first 16
+    /// bytes hold the hash of the previous record, and the record's number is at `offset`. The key and the value follow
+    /// the header, each with a 4-byte length prefix.
     ///
     /// The output must have room for all keys and values together.
     @_lifetime(self: copy self)
@@ -57,7 +57,7 @@ extension OutputSpan<UInt8> {
 extension StringPlaces {
     fileprivate func areIn(_ content: Span<UInt8>) -> Bool { start >= 0 && start <= content.count - size }
 
-    /// The size of a string; `end` is the end of the one before it, and changes to its own.
+    /// Returns the size of a string, and advances `end` from the end of the previous string to the end of this one.
     @inline(__always) fileprivate func size(_ index: Int, after end: inout UInt32) -> UInt32 {
         guard !ends.isEmpty else { return each }
         let before = end
@@ -66,7 +66,7 @@ extension StringPlaces {
     }
 }
 
-/// Copies a string after its size, and moves both pointers behind it.
+/// Copies a string with its length prefix, and advances both pointers past it.
 @inline(__always)
 private func copy(_ size: UInt32, from string: inout UnsafeRawPointer, to end: inout UnsafeMutableRawPointer) {
     unsafe end.storeBytes(of: size.bigEndian, as: UInt32.self)

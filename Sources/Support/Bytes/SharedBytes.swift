@@ -1,5 +1,5 @@
-// Unsafe: the pointer is used on other threads, and does not retain its memory. The owner must keep the memory until they
-// have ended.
+// Unsafe: the pointer is used on other threads, and does not retain its memory. The owner must keep the memory alive
+// until those threads have finished.
 
 /// Bytes that several threads read while their owner keeps them in memory.
 ///

@@ -1,5 +1,5 @@
-// The part of libcurl that Holdfast calls. Swift itself needs libcurl.so.4, but not its headers. These declarations
-// spare users another package. The numbers are part of the library's binary interface, so they never change.
+// The part of libcurl that Holdfast calls. The Swift runtime depends on libcurl.so.4 but not on its headers, so
+// declaring the API here saves users from installing them. The constants are part of libcurl's ABI, and never change.
 #include <stddef.h>
 #include <stdint.h>
 #include <time.h>

@@ -37,7 +37,7 @@ static inline pid_t holdfast_peer(int socket) {
     return peer.process;
 }
 
-// An address in the stack of the main thread, whichever thread asks.
+// An address in the stack of the main thread, regardless of the calling thread.
 static inline unsigned long holdfast_initial_stack(void) { return getauxval(AT_RANDOM); }
 
 // O_TMPFILE: creates an unnamed file in a directory.
@@ -46,8 +46,8 @@ enum { holdfast_unnamed = 020000000 | O_DIRECTORY };
 // O_DIRECT, whose value depends on the processor: writes that bypass the page cache.
 enum { holdfast_direct = __O_DIRECT };
 
-// A thread that waits for the lock of an open file. It runs only C code, so that it can be cancelled. The only other
-// way to end such a wait is a signal, and signals are reserved for the program.
+// A thread that blocks on an open file description lock. It runs only C code, so that pthread_cancel is safe. The only
+// other way to interrupt the wait is a signal, and a library must leave signals to the application.
 static inline void *holdfast_lock_body(void *request) {
     int *of = (int *)request;  // The descriptor, and the kind of the lock.
     struct flock range = {.l_type = (short)of[1], .l_whence = SEEK_SET};

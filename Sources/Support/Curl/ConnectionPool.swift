@@ -2,15 +2,16 @@
 
 private import CCurl
 
-/// The open connections to one server, and the addresses of its name.
+/// The open connections to one server, and its cached DNS records.
 ///
-/// libcurl keeps an HTTP/2 connection when a request on it is abandoned, even if a firewall has forgotten that
-/// connection. It also has no call that closes one. So the client discards the whole pool after a failure. Its connections
-/// are closed when their last transfer ends, and the next request resolves the name again.
+/// libcurl keeps an HTTP/2 connection when a request on it is abandoned, even if a firewall has silently dropped that
+/// connection, and it has no call to close a single connection. So the client discards the whole pool after a failure.
+/// The connections are closed when their last transfer ends, and the next request resolves the name again.
 ///
 /// Only the client's thread uses it.
 @safe final class ConnectionPool {
-    /// After this many error responses in a row, the server may be a load balancer that the name no longer leads to.
+    /// Consecutive error responses after which the pool is discarded, because the name may resolve to another server by
+    /// now.
     private static let errorsMax = 3
 
     let handle: OpaquePointer
@@ -26,10 +27,10 @@ private import CCurl
 
     deinit { unsafe curl_share_cleanup(handle) }
 
-    /// Counts the result of a request; returns whether later requests can use the pool.
+    /// Records the result of a request; returns whether later requests may reuse the pool.
     func isUsable(after result: Result<CurlResponse, CurlError>) -> Bool {
         guard case .success(let answer) = result, !answer.isBroken else { return false }
-        // New connections would add to the load of a server that asks for less.
+        // Status 429 does not count, because reconnecting would add load to a server that is applying backpressure.
         errors = answer.status >= 400 && answer.status != 429 ? errors + 1 : 0
         return errors < Self.errorsMax
     }

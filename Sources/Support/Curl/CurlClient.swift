@@ -6,12 +6,13 @@ private import Platform
 
 /// Sends HTTP requests on one thread, and reuses their connections until a request fails.
 ///
-/// The client follows no redirects, stores no cookies, and reads only the beginning of an answer.
+/// The client follows no redirects, stores no cookies, and by default reads only the beginning of a response.
 ///
-/// `URLSession` cannot stop a fast, endless answer. It then fills the memory, and blocks all other requests.
+/// `URLSession` is not used because it cannot stop a fast, endless response, which then exhausts memory and blocks all
+/// other requests.
 ///
-/// `@unchecked`, because only the client's thread uses the handle and the pools, except for `curl_multi_wakeup`, which is
-/// thread-safe.
+/// `@unchecked`, because only the client's thread uses the handle and the pools, except for `curl_multi_wakeup`, which
+/// is thread-safe.
 @safe package final class CurlClient: @unchecked Sendable {
     private struct Call: Sendable {
         let request: CurlRequest
@@ -30,7 +31,7 @@ private import Platform
     /// The connections, by ``CurlRequest/origin``.
     private var pools: [Substring: ConnectionPool] = [:]
 
-    /// Sends a request, and returns the answer; a cancellation of the task ends the request at once.
+    /// Sends a request, and returns the response; cancelling the task aborts the request immediately.
     package static func send(_ request: CurlRequest) async throws(CurlError) -> CurlResponse {
         let client = try shared.withLock { shared throws(CurlError) in
             if let shared { return shared }
@@ -86,7 +87,7 @@ private import Platform
                 call.caller.resume(returning: result)
                 return true
             }
-            // A silent server causes no event, so check the time limits now and then.
+            // An unresponsive server causes no event, so wake up periodically to check the timeouts.
             unsafe curl_multi_poll(handle, nil, 0, running.isEmpty ? .max : 250, nil)
         }
     }

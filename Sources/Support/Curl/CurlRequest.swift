@@ -9,9 +9,9 @@ package struct CurlRequest: Sendable {
     /// The names and values of the headers; none has a line break.
     let headers: [String: String]
     let body: [UInt8]?
-    /// The longest wait for an answer after the last byte that was sent; nil for no limit.
+    /// The response timeout, measured from the last byte that was sent; nil for no limit.
     package var silenceSecondsMax: UInt64?
-    /// The most bytes of a response that the caller needs completely; nil to read only its beginning.
+    /// The size limit for a response body that the caller needs in full; nil to read only its beginning.
     package var wholeBodyBytesMax: Int?
     /// Receives the body of a response with status 200 in pieces, and returns false to end the transfer.
     package var download: (@Sendable ([UInt8]) -> Bool)?
@@ -36,7 +36,7 @@ package struct CurlRequest: Sendable {
     }
 }
 
-/// The answer of a server.
+/// An HTTP response.
 package struct CurlResponse: Sendable {
     package internal(set) var status = 0
     /// The headers, by their names in lower case.
@@ -46,7 +46,7 @@ package struct CurlResponse: Sendable {
     /// Whether the request failed or was cancelled while the body arrived.
     package internal(set) var isBroken = false
 
-    /// The date in a header, in seconds since 1970 UTC; nil if the header is missing or no date.
+    /// Parses a header as a date, in seconds since 1970 UTC; nil if it is missing or invalid.
     package func date(_ header: String) -> Int64? {
         guard let text = headers[header] else { return nil }
         let seconds = unsafe curl_getdate(text, nil)
@@ -54,7 +54,7 @@ package struct CurlResponse: Sendable {
     }
 }
 
-/// The error for a request without an answer.
+/// The error for a request that received no response.
 package struct CurlError: Error, Sendable {
     /// The cause, in libcurl's own words if available.
     package let reason: String

@@ -3,7 +3,7 @@
 private import CCurl
 private import Platform
 
-/// One request under way, with the part of its answer that has arrived.
+/// A request in flight, and the part of its response that has arrived.
 ///
 /// Only the client's thread uses it.
 @safe final class Transfer {
@@ -30,7 +30,7 @@ private import Platform
     private let errorText: UnsafeMutablePointer<CChar>
     private var answer = CurlResponse()
     private var headBytes = 0
-    /// The time at which the headers were complete; until then there is no answer.
+    /// When the response headers were complete, or when data last arrived if the whole body is needed; nil before that.
     private var answeredNanoseconds: UInt64?
     private var isBodyTooLong = false
 
@@ -53,7 +53,7 @@ private import Platform
         unsafe errorText.deallocate()
     }
 
-    /// The result; nil while the transfer must go on.
+    /// The result; nil while the transfer is still in progress.
     func result(isCancelled: Bool) -> Result<CurlResponse, CurlError>? {
         let now = System.monotonicNanoseconds
         if let answeredNanoseconds {
@@ -88,8 +88,8 @@ private import Platform
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_SHARE, UnsafeRawPointer(pool.handle)))
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_CUSTOMREQUEST, request.method))
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_USERAGENT, "holdfast"))
-        // A semicolon sends an empty header. A colon without a value removes one: with "Expect", a large body would
-        // wait a second for the server's consent.
+        // In libcurl, "Name;" sends an empty header, and "Name:" suppresses one. "Expect" is suppressed because a large
+        // body would otherwise wait up to a second for "100 Continue".
         let lines = request.headers.map { $1.allSatisfy(\.isWhitespace) ? "\($0);" : "\($0): \($1)" }
         for line in lines + ["Expect:"] {
             guard let longer = unsafe curl_slist_append(headers, line) else { throw Self.noMemory }
@@ -103,8 +103,8 @@ private import Platform
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_CONNECTTIMEOUT, Self.connectSecondsMax))
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_FRESH_CONNECT, request.needsNewConnection ? 1 : 0))
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_NOSIGNAL, 1))
-        // Without this, the end of a request waits for its name lookup, and so do all other requests. Versions before
-        // 7.87 refuse the option.
+        // Without this, aborting a request blocks on its DNS lookup, which stalls all other requests. Versions before
+        // 7.87 reject the option.
         unsafe holdfast_curl_set_number(handle, CURLOPT_QUICK_EXIT, 1)
     }
 
@@ -113,7 +113,7 @@ private import Platform
             try set(CURLOPT_CAINFO_BLOB, authority)
             try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_CAPATH, nil))
         } else {
-            // The curl program reads these variables, but libcurl does not. The later file wins.
+            // The curl program reads these variables, but libcurl does not. SSL_CERT_FILE overrides CURL_CA_BUNDLE.
             let variables = [("CURL_CA_BUNDLE", CURLOPT_CAINFO), ("SSL_CERT_FILE", CURLOPT_CAINFO)]
             for (name, option) in variables + [("SSL_CERT_DIR", CURLOPT_CAPATH)] {
                 guard let path = System.variable(name), !path.isEmpty else { continue }
@@ -135,10 +135,10 @@ private import Platform
         guard code == 0 else { throw CurlError(reason: reason(code)) }
     }
 
-    // MARK: The answer
+    // MARK: The response
 
     private func listen() throws(CurlError) {
-        // libcurl ends the transfer at once if a receiver takes fewer bytes than it got.
+        // libcurl aborts the transfer if a callback consumes fewer bytes than it was given.
         let head: CurlReceiver = { bytes, _, count, context in
             unsafe Transfer.at(context)?.takeHeader(Array(UnsafeBufferPointer(start: bytes, count: count))) ?? 0
         }
@@ -151,7 +151,7 @@ private import Platform
         try check(unsafe holdfast_curl_set_receiver(handle, CURLOPT_WRITEFUNCTION, body))
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_WRITEDATA, context))
         try check(unsafe holdfast_curl_set_pointer(handle, CURLOPT_ERRORBUFFER, errorText))
-        // A proxy's "200" for a tunnel must not count as the server's answer.
+        // A proxy's "200" for CONNECT must not be mistaken for the server's response.
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_SUPPRESS_CONNECT_HEADERS, 1))
     }
 
@@ -159,7 +159,7 @@ private import Platform
         unsafe context.map { unsafe Unmanaged<Transfer>.fromOpaque($0).takeUnretainedValue() }
     }
 
-    /// Takes one line of the head; returns the number of bytes that it took.
+    /// Handles one header line; returns the number of bytes consumed.
     private func takeHeader(_ bytes: [UInt8]) -> Int {
         headBytes += bytes.count
         guard headBytes <= Self.headBytesMax else { return 0 }
@@ -170,15 +170,15 @@ private import Platform
             answer.headers[line[..<colon].lowercased()] = words.joined(separator: " ")
         } else if line == "\r\n" || line == "\n" {
             answer.status = unsafe holdfast_curl_status(handle)
-            // The real answer follows an interim one, such as 100 or 103.
+            // The final response follows an interim one, such as 100 or 103.
             if answer.status < 200 { answer.headers = [:] } else { answeredNanoseconds = System.monotonicNanoseconds }
         }
         return bytes.count
     }
 
-    /// Takes a part of the body; returns the number of bytes that it took.
+    /// Handles a chunk of the body; returns the number of bytes consumed.
     private func takeBody(_ bytes: [UInt8]) -> Int {
-        // A response that is needed completely may take any time, as long as it does not stall.
+        // A body that is needed in full has no overall deadline, only a stall timeout.
         if wholeBodyBytesMax != nil { answeredNanoseconds = System.monotonicNanoseconds }
         if let download, answer.status == 200 { return download(bytes) ? bytes.count : 0 }
         let taken = bytes.prefix((wholeBodyBytesMax ?? Self.bodyBytesMax) - answer.body.count)

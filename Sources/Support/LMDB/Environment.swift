@@ -31,7 +31,7 @@ private import Glibc
         case readOnly
     }
 
-    /// The numbers of the last commit.
+    /// The last page and the transaction ID of the last commit.
     package struct Information: Sendable, Hashable {
         /// The last page that was ever used; page numbers start at 0.
         package let lastPage: Int
@@ -43,8 +43,8 @@ private import Glibc
     ///
     /// `mapSizeBytes`: The wanted size of the memory map; nil for a map that only covers the file. ``AddressSpace``
     /// decides how much of it is granted. If the system refuses that, half the size is tried, down to 16 MiB.
-    /// `databasesMax`: The most named databases that can be open.
-    /// `readersMax`: The most read transactions that can be open at once.
+    /// `databasesMax`: The maximum number of open named databases.
+    /// `readersMax`: The maximum number of concurrent read transactions.
     package init(
         path: String,
         isDirectory: Bool = true,
@@ -99,16 +99,16 @@ private import Glibc
 
     deinit { unsafe mdb_env_close(pointer) }
 
-    /// Registers this process as a reader under its process number while the environment is open.
+    /// Claims this process's PID in the lock file for as long as the environment is open.
     ///
-    /// LMDB would do this only at the first read. Until then, a process with the same number in another container could
-    /// take the place.
+    /// LMDB would do this only at the first read. Until then, a process with the same PID in another container could
+    /// claim it.
     private func takeNumber() {
-        // If another process has the place, each read tries again and reports the error.
+        // If another process has claimed the PID, each later read tries again and reports the error.
         _ = try? beginRead()
     }
 
-    /// Starts the write transaction, after waiting for the one of another process.
+    /// Starts the write transaction, waiting for any other process's write transaction to finish.
     ///
     /// The transaction must be used on the calling thread.
     package func beginWrite() throws(LMDBError) -> Transaction { try Transaction(self, flags: 0) }
@@ -143,7 +143,7 @@ private import Glibc
         return Int(dead)
     }
 
-    /// The numbers of the last commit.
+    /// Returns the last page and the transaction ID of the last commit.
     package func information() throws(LMDBError) -> Information {
         var info = unsafe MDB_envinfo()
         try check("mdb_env_info", unsafe mdb_env_info(pointer, &info))
@@ -162,7 +162,7 @@ private import Glibc
         Int64(try information().lastPage + 1) * Int64(try pageSize())
     }
 
-    /// The most bytes in a key: 511.
+    /// The maximum size of a key in bytes.
     package static let keySizeMax = 511
 
     /// The version of the loaded library, such as `0.9.24`.

@@ -28,11 +28,10 @@ package struct LMDBError: Error, Sendable, Hashable, CustomStringConvertible {
     package var isDatabasesFull: Bool { status == MDB_DBS_FULL }
     /// Whether a key could not be appended, because it is not greater than the last one.
     package var isKeyExists: Bool { status == MDB_KEYEXIST }
-    /// Whether another process, in another container, reads under the process number that this one has in its own
-    /// container.
+    /// Whether a process in another container is registered as a reader under the same PID as this process.
     ///
-    /// LMDB registers a reader by locking the byte of the lock file at the offset of its process number. For a
-    /// byte that another process has locked, the system returns either of two errors.
+    /// LMDB registers a reader by locking the byte of the lock file whose offset is its PID. If another process has
+    /// locked that byte, `fcntl` fails with `EAGAIN` or `EACCES`.
     package var isNumberTaken: Bool { call == "mdb_txn_begin" && (status == EAGAIN || status == EACCES) }
     /// The error if every reader slot is in use.
     static var readersFull: Self { Self(call: "mdb_txn_begin", status: MDB_READERS_FULL) }

@@ -2,19 +2,19 @@
 
 private import Glibc
 
-/// A place in an environment's table of readers, for reading the file's pages without LMDB.
+/// A slot in an environment's reader table, which pins a snapshot for reading the file's pages without LMDB.
 ///
-/// While this object exists, no writer overwrites a page of the held commit.
+/// While this object exists, no writer overwrites a page of the pinned commit.
 ///
-/// LMDB registers a reader under its process number, and considers it alive while the corresponding byte of the lock
-/// file is locked. Two containers can have processes with the same number, and the second one could then not read. So
-/// this reader uses a number that the system never gives to a process.
+/// LMDB registers a reader under its PID, and considers it alive while the corresponding byte of the lock file is
+/// locked. Processes in two containers can have the same PID, and the second one could then not read. So this reader
+/// registers under a random number above the range of real PIDs.
 package final class ReaderPlace: Sendable {
     private let descriptor: CInt
     private let table: ReaderTable
     private let place: CInt
 
-    /// One more than the greatest process number.
+    /// One more than the highest PID that Linux can assign.
     private static let processesEnd: pid_t = 1 << 22
 
     /// Registers a reader that protects all pages until ``hold(_:)`` sets the commit.
@@ -25,8 +25,8 @@ package final class ReaderPlace: Sendable {
         let descriptor = unsafe open(file, O_RDWR | O_CLOEXEC | O_NOFOLLOW)
         guard descriptor >= 0 else { throw LMDBError(call: "open", status: errno) }
         do throws(LMDBError) {
-            // LMDB creates the table if no process has it open. The lock on this file then prevents it from creating
-            // the table again.
+            // LMDB initialises the table if no process has it open. The shared lock that is taken next prevents LMDB
+            // from reinitialising it once this environment is closed.
             let environment = try Environment(
                 path: path,
                 access: .readOnly,
@@ -60,7 +60,7 @@ package final class ReaderPlace: Sendable {
     /// Sets the commit to protect, which must have been the newest one at some time since this object was created.
     package func hold(_ transaction: UInt64) { table.hold(place, transaction) }
 
-    /// Locks the byte of a random number that no other reader uses.
+    /// Claims an unused pseudo-PID by locking its byte in the lock file.
     private static func takeNumber(_ descriptor: CInt) throws(LMDBError) -> pid_t {
         while true {
             let number = pid_t.random(in: processesEnd...pid_t.max)

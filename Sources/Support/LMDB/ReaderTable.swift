@@ -49,7 +49,7 @@ private import Glibc
         return unsafe mapped == MAP_FAILED ? nil : UInt(bitPattern: mapped)
     }
 
-    /// The number of places; 0 for a table with an unknown layout.
+    /// The number of slots; 0 for a table with an unknown layout.
     private var size: UInt32 {
         var status = stat()
         guard unsafe stat(path, &status) == 0, status.st_size >= 8192, unsafe holdfast_readers_known(memory) != 0 else {
@@ -68,7 +68,7 @@ private import Glibc
         if size > 0 { unsafe holdfast_readers_align(memory, size, newest) }
     }
 
-    /// Takes a place under a process number; returns nil if none is free.
+    /// Takes a slot for a PID; returns nil if none is free.
     func enter(_ process: Int32) throws(LMDBError) -> CInt? {
         let index = unsafe holdfast_readers_enter(memory, size, process)
         if index == -EAGAIN { return nil }
@@ -76,9 +76,9 @@ private import Glibc
         return index
     }
 
-    /// Sets the commit that the reader at a place reads.
+    /// Sets the commit that a slot pins.
     func hold(_ place: CInt, _ transaction: UInt64) { unsafe holdfast_readers_hold(memory, place, transaction) }
 
-    /// Frees a place.
+    /// Frees a slot.
     func leave(_ place: CInt) { unsafe holdfast_readers_leave(memory, place) }
 }

@@ -115,8 +115,8 @@ package struct Database: Sendable, Hashable {
                     }
                 )
             }
-            // Delete the old value first: in place, LMDB would keep its surplus pages, which a check could not
-            // distinguish from damage.
+            // Delete the old value first. When overwriting in place, LMDB keeps surplus overflow pages, which an
+            // integrity check could not distinguish from corruption.
             try check("mdb_cursor_del", unsafe mdb_cursor_del(cursor.pointer, 0))
         }
         try check(
@@ -202,14 +202,14 @@ package struct Database: Sendable, Hashable {
     package mutating func empty(_ database: Database) throws(LMDBError) {
         let isExact = try hasLargeValues(database) ? hasExactRuns(database) : true
         guard isExact else {
-            // A wrong page would make LMDB end the process, so remove the pairs one by one.
+            // An incorrect overflow header would make `mdb_drop` abort the process, so delete the pairs one by one.
             while let key = try firstKey(database) { try delete(key, in: database) }
             return
         }
         try check("mdb_drop", unsafe mdb_drop(pointer, database.handle, 0))
     }
 
-    /// Whether the first page of each large value has the correct number of pages.
+    /// Whether the overflow header of each large value has the correct page count.
     ///
     /// - Throws: `MDB_CORRUPTED` if a value refers to pages of other data; ``empty(_:)`` then throws it too.
     @discardableResult
@@ -241,12 +241,12 @@ package struct Database: Sendable, Hashable {
         return true
     }
 
-    /// Whether a database has values in separate pages.
+    /// Whether a database has values in overflow pages.
     package func hasLargeValues(_ database: Database) throws(LMDBError) -> Bool {
         try statistics(database).ms_overflow_pages > 0
     }
 
-    /// A cursor at a pair whose pages are verified to be its own; nil if the database does not have the key.
+    /// Returns a cursor at a key, after verifying the value's overflow header; nil if the key does not exist.
     ///
     /// The caller must close the cursor.
     private func verifiedPair(
@@ -350,12 +350,12 @@ package struct Database: Sendable, Hashable {
     var key: MDB_val
     var value: MDB_val
 
-    /// Checks the first page of a large value; returns nil for a value in its leaf page.
+    /// Checks the overflow header of a large value; returns nil for a value that is stored in its leaf page.
     ///
-    /// A value that does not fit into a leaf page is in separate, consecutive pages. The first one starts with a
-    /// header: page number, flags, and number of pages. When the value is removed, LMDB 0.9 frees the pages that this
-    /// header describes. If the header is damaged, LMDB would free pages of other values, and the next commit would
-    /// overwrite them.
+    /// A value that does not fit into a leaf page is stored in a run of consecutive overflow pages. The first one
+    /// starts with a header: page number, flags, and page count. When the value is deleted, LMDB 0.9 frees the pages
+    /// that this header describes. If the header is corrupt, LMDB would free pages of other values, and the next commit
+    /// would overwrite them.
     ///
     /// - Throws: `MDB_CORRUPTED` if the header describes pages that do not belong to the value.
     func run(pageSize: Int) throws(LMDBError) -> Run? {
@@ -382,9 +382,9 @@ package struct Database: Sendable, Hashable {
 private enum Run {
     /// The header is correct.
     case exact
-    /// The header has too few pages, but none of other data.
+    /// The header's page count is too low, so it covers no pages of other data.
     ///
-    /// When the value is removed, the rest stays unused until a compaction.
+    /// Deleting the value leaks the remaining pages until the next compaction.
     case short
 }
 

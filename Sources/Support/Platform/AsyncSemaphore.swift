@@ -1,4 +1,4 @@
-/// A limited number of slots; tasks wait for a free one, and get it in order.
+/// A counting semaphore for tasks, which serves waiters in FIFO order.
 package final class AsyncSemaphore: Sendable {
     private struct State {
         var free: Int

@@ -12,7 +12,7 @@ private import Glibc
         case signalled(Int32)
     }
 
-    /// The process number.
+    /// The process ID.
     package let process: Int32
     /// Becomes readable when the process ends; nil if the kernel does not support such descriptors.
     let ended: File?
@@ -92,7 +92,7 @@ private import Glibc
 
     /// Kills the process with SIGKILL, unless it has ended.
     package func kill() {
-        // The system does not reuse the process number before `waitpid` has returned it.
+        // The system does not reuse the process ID before `waitpid` has returned it.
         ending.withLock { ending in
             if ending == nil { _ = Glibc.kill(isGroup ? -process : process, SIGKILL) }
         }

@@ -2,9 +2,9 @@
 
 private import Glibc
 
-/// Tells when any program opens or closes a directory or one of its files.
+/// Uses inotify to report when any process opens or closes a directory or one of its files.
 package struct DirectoryEvents: Sendable {
-    /// An opening or a closing.
+    /// An open or close event.
     package struct Event: Sendable, Hashable {
         /// The name of the file; empty for the directory itself.
         package var name: String
@@ -21,16 +21,16 @@ package struct DirectoryEvents: Sendable {
 
     /// Begins to watch a directory; returns nil if the system does not allow another watch.
     ///
-    /// Ending the watch takes the system some milliseconds.
+    /// Removing the watch takes the kernel a few milliseconds.
     ///
-    /// `counted`: The name of a file whose openings and closings are all reported, also if equal ones follow each other.
+    /// `counted`: The name of a file for which every open and close is reported, even consecutive identical ones.
     package init?(_ directory: String, counting counted: String) {
         let descriptor = inotify_init1(CInt(IN_NONBLOCK | IN_CLOEXEC))
         guard descriptor >= 0 else { return nil }
         file = File(adopting: descriptor, path: directory)
         let mask = UInt32(IN_OPEN | IN_CLOSE)
         watch = unsafe inotify_add_watch(descriptor, directory, mask)
-        // The kernel merges an event with an equal predecessor. The events of a second watch keep them apart.
+        // The kernel coalesces consecutive identical events. A second watch interleaves its own, which prevents that.
         guard watch >= 0, unsafe inotify_add_watch(descriptor, "\(directory)/\(counted)", mask) >= 0 else { return nil }
     }
 
@@ -59,9 +59,9 @@ package struct DirectoryEvents: Sendable {
 extension File {
     /// Opens a regular file for reading, so that a watcher of its directory can tell this reader from other programs.
     ///
-    /// inotify does not say which process has opened a file. So the directory is opened just before the file, and closed
-    /// just after it. Programs that copy files produce other sequences: they close the directory before they open the
-    /// first file, or after they have closed the last one.
+    /// inotify does not report which process opened a file, so this call produces a recognisable sequence of events: it
+    /// opens the directory, opens the file, and then closes the directory. Programs that copy files produce other
+    /// sequences: they close the directory before they open the first file, or after they have closed the last one.
     package static func openAnnounced(_ path: String) throws(SystemError) -> File {
         let directory = try? File(FileSystem.parent(of: path), O_RDONLY | O_DIRECTORY)
         defer { withExtendedLifetime(directory) {} }

@@ -42,8 +42,8 @@ package final class DirectoryLock: Sendable {
 
     /// Tries to lock `directory`.
     ///
-    /// The file is created if it is missing, with the owner of `data`. Only the holder of the lock removes it. A
-    /// process that waited for a removed file then locks its successor.
+    /// The lock file is created if it is missing, with the owner of `data`. Only the holder of the lock may remove it.
+    /// A process that was waiting on the removed file then locks the new file of that name.
     package static func attempt(
         _ directory: String,
         beside data: String,
@@ -157,10 +157,9 @@ package final class DirectoryLock: Sendable {
         return text.isEmpty ? "unknown" : String(decoding: text, as: UTF8.self)
     }
 
-    /// The text that identifies this process, because the kernel does not tell who holds a lock of this kind.
+    /// The text that identifies this process, because the kernel does not report the holder of such a lock.
     private static func ownerLine() -> String {
-        // The start time distinguishes processes with the same number, and the boot ID distinguishes restarts of the
-        // machine.
+        // The start time disambiguates reused PIDs, and the boot ID disambiguates reboots.
         let process = (try? File("/proc/self/stat", O_RDONLY).read(atMost: 4096)) ?? []
         let afterName = process.lastIndex(of: UInt8(ascii: ")")).map { process[($0 + 1)...] } ?? []
         let fields = afterName.split(separator: UInt8(ascii: " "), maxSplits: 20)

@@ -12,14 +12,14 @@ extension System {
             == unsafeBitCast(SIG_IGN, to: Int.self)
     }
 
-    /// Makes the next signal `number` end the process, whatever the process does then.
+    /// Makes the signal `number` terminate the process from now on, whatever the process is doing.
     package static func letThrough(signal number: CInt) {
-        // The kernel ignores signals with the default action for the first process of a container.
+        // For PID 1, as in a container, the kernel ignores signals that have their default action.
         let exitAsEnded: @convention(c) (CInt) -> Void = { _exit(128 + $0) }
         _ = signal(number, getpid() == 1 ? exitAsEnded : SIG_DFL)
     }
 
-    /// Makes the usual signals end this process even if it is the first one of a container.
+    /// Makes the usual termination signals work even if this process is PID 1 in a container.
     ///
     /// The exit status is the one that a shell reports for a signal. A handler that is installed later replaces this.
     package static func obeyEndingSignals() {

@@ -1,7 +1,7 @@
 private import Glibc
 private import Synchronization
 
-/// A step of the store at which a test can kill the process, to check the state that it leaves.
+/// A crash injection point, at which a test can kill the process to check the state that it leaves on disk.
 ///
 /// The library calls ``reach(_:)`` at each step. Normally, this costs only one relaxed load. A process can be killed
 /// only if the environment names a point and the program calls ``arm()``, which only the worker of the crash tests
@@ -185,8 +185,8 @@ package enum FaultPoint: String, Sendable, CaseIterable {
 
     /// Arms the process if its environment has the variables.
     ///
-    /// `HOLDFAST_FAULT=name:count` kills the process with SIGKILL when it reaches the point for the given time, counted
-    /// from 1. `HOLDFAST_FAULT_LOG=file` appends the name of each reached point to a file, one per line.
+    /// `HOLDFAST_FAULT=name:count` kills the process with SIGKILL the `count`th time that it reaches the point.
+    /// `HOLDFAST_FAULT_LOG=file` appends the name of each point that is reached to a file, one per line.
     ///
     /// - Returns: False if a variable has an invalid value; nothing is armed then.
     package static func arm() -> Bool {

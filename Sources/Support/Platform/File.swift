@@ -165,9 +165,10 @@ package struct FileIdentity: Sendable, Hashable {
         Self.wait(toRead: [self], milliseconds: milliseconds)[0]
     }
 
-    /// Waits until the reader has read all written data, and still exists after the given time.
+    /// Waits until the reader has consumed all written data, and then checks that it stays connected for the given
+    /// time.
     ///
-    /// - Returns: Whether both are true; always true for files and terminals, which have no reader.
+    /// - Returns: False if the reader has gone away; always true for files and terminals, which have no reader.
     package func isReadToTheEnd(lingering milliseconds: CInt) -> Bool {
         guard let question = unreadQuestion else { return true }
         var unread: CInt = 0

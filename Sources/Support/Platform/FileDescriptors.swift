@@ -25,7 +25,7 @@ package enum FileDescriptors {
         unsafe setrlimit(resource, &limits)
     }
 
-    /// Whether a new connection would leave the highest `count` descriptors to other uses.
+    /// Whether a new connection would still leave the highest `count` descriptors free.
     ///
     /// The kernel always assigns the lowest free number, so a trial descriptor shows how many are in use below it.
     package static func hasSpare(reserving count: Int) -> Bool {

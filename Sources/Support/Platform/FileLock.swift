@@ -68,8 +68,8 @@ package final class FileLock: Sendable {
 
 /// The descriptors that a child made by `fork` must close.
 ///
-/// `fork` waits for the table's lock, so no child starts between the opening of a descriptor and its entry in the
-/// table. The child then closes all descriptors of the table.
+/// A `pthread_atfork` handler takes the table's lock, so no fork can happen between opening a descriptor and
+/// registering it. The child then closes all registered descriptors.
 enum ForkTable {
     private static let descriptors: Lock<Set<CInt>> = {
         // The child has only one thread, and must not allocate memory, so the set is only read there.

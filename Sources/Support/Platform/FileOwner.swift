@@ -35,9 +35,10 @@ struct FileOwner {
 
     /// Does the same for a socket, which cannot be opened as a file.
     ///
-    /// A link in its place is not followed. Wrong permissions would let others send commands, so they are an error.
+    /// A symbolic link at `path` is not followed. Failing to set the permissions is an error, because wrong ones would
+    /// let other users send commands.
     func take(socket path: String) throws(SystemError) {
-        // The owner, group and permissions are usually right already. To check them is faster than to set them.
+        // The owner, group and permissions are usually correct already, and checking is faster than setting them.
         if let has = FileSystem.entry(path), has.st_mode == S_IFSOCK | (mode ?? 0o600),
             (has.st_uid, has.st_gid) == (user, group)
         {

@@ -93,7 +93,7 @@ package enum FileSystem {
         try File(path, O_RDONLY | O_DIRECTORY).sync()
     }
 
-    /// Returns when the name of the directory at `path` is on the disk.
+    /// Makes the directory entry of the directory at `path` durable.
     ///
     /// It syncs the parent directory. If this process may not read the parent, it syncs the whole file system.
     package static func syncName(of path: String) throws(SystemError) {
@@ -175,7 +175,7 @@ package enum FileSystem {
         }
     }
 
-    /// Whether the file system of `path` writes changed data to a new place, so that even reserved space can run out.
+    /// Whether the file system of `path` is copy-on-write, so that even writes to preallocated space can fail.
     package static func copiesOnWrite(at path: String) -> Bool {
         var status = statfs()
         // Btrfs, ZFS and bcachefs:

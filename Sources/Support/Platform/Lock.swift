@@ -1,12 +1,12 @@
-// Unsafe: a pthread mutex needs a fixed address; its memory is freed in `deinit`. The value is stored in the same way.
-// As a property, Swift would check at each access that no other access is running, which the mutex already ensures.
+// Unsafe: a pthread mutex needs a fixed address; its memory is freed in `deinit`. The value is also stored behind a
+// pointer. As a stored property, it would get Swift's run-time exclusivity checks, which the mutex makes redundant.
 
 private import Glibc
 
 /// A value that only one thread at a time can access, protected by a `pthread_mutex_t`.
 ///
-/// The thread sanitizer does not understand the standard library's `Mutex`, which passes a contended lock on inside the
-/// kernel. So it reports false data races there, among which real ones would be missed. It understands this type.
+/// The thread sanitizer does not model the standard library's `Mutex`, which hands over a contended lock inside the
+/// kernel. The resulting false reports would hide real data races. It does model pthread mutexes.
 ///
 /// `@unchecked`, because the compiler cannot verify that the value is used only in ``withLock(_:)``.
 @safe @usableFromInline package final class Lock<Value: Sendable>: @unchecked Sendable {
@@ -19,7 +19,7 @@ private import Glibc
         var attributes = pthread_mutexattr_t()
         unsafe pthread_mutexattr_init(&attributes)
         defer { unsafe pthread_mutexattr_destroy(&attributes) }
-        // Critical sections are short, so a thread tries for a moment before it sleeps.
+        // Critical sections are short, so spin briefly before sleeping.
         unsafe pthread_mutexattr_settype(&attributes, Int32(PTHREAD_MUTEX_ADAPTIVE_NP))
         let status = unsafe pthread_mutex_init(mutex, &attributes)
         precondition(status == 0, "pthread_mutex_init gave \(status)")

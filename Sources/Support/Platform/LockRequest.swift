@@ -6,7 +6,7 @@ private import Glibc
 
 /// A pending request for the lock of an open file.
 ///
-/// The system grants such requests in their order. The request waits on its own thread, which is cancelled with it.
+/// The kernel grants such requests in order. The blocking call runs on its own thread, which `deinit` cancels.
 @safe final class LockRequest {
     private let file: File
     private let lock: File.OpenFileLock
@@ -50,7 +50,7 @@ private import Glibc
 package struct LockWait {
     private let milliseconds: Int64
     private let slow: () -> Void
-    /// Ends the wait early by returning true; it is asked 50 times a second.
+    /// Polled 50 times a second; returning true ends the wait early.
     package var isOver: (() -> Bool)?
 
     /// Waits at most this long for one holder of the lock.
@@ -72,13 +72,13 @@ package struct LockWait {
     func take(_ lock: File.OpenFileLock, of file: File, holder: (File) -> String?) throws(SystemError) -> Bool {
         if try file.setLock(lock) { return true }
         guard milliseconds > 0 else { return false }
-        // The kernel does not tell a holder about requests. This lock does: see `DirectoryLock.hasWaiters`.
+        // The kernel does not tell a holder about waiters, so announce this one with a shared lock on the directory.
+        // See `DirectoryLock.hasWaiters`.
         let directory = try? File(FileSystem.parent(of: file.path), O_RDONLY | O_DIRECTORY)
         _ = try? directory?.setLock(.shared)
         defer { withExtendedLifetime(directory) {} }
         stand(in: try LockRequest(file, lock)) { holder(file) }
-        // Lock again: a granted request already belongs to the open file, and this call reports the error of a failed
-        // one.
+        // Lock again without blocking. This succeeds if the request was granted, and reports the error if it failed.
         return try file.setLock(lock)
     }
 

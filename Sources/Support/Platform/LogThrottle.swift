@@ -1,4 +1,4 @@
-/// Limits repeated log messages about a problem to the first one, and then one per minute.
+/// Rate-limits a recurring log message: the first occurrence is logged, and then at most one per minute.
 package final class LogThrottle: Sendable {
     private static let pauseMilliseconds: Int64 = 60_000
 

@@ -35,8 +35,8 @@ package struct MountTable: Sendable {
 
     /// The type of the file system of `path`, an absolute path without symbolic links; nil if no mount matches.
     ///
-    /// The device number decides, because a bind mount has the device of the original. For some file systems, `stat`
-    /// returns another number than the list; then the mount point decides.
+    /// Mounts are matched by device number first, because a bind mount has the device of its source. For some file
+    /// systems, `stat` returns a different number than `mountinfo`; then the longest matching mount point is used.
     package func type(of path: String, device: UInt64) -> String? {
         // The bits of the major and minor numbers are interleaved in the device number.
         let major = UInt32(truncatingIfNeeded: device >> 8 & 0xFFF | device >> 32 & ~0xFFF)
@@ -79,7 +79,7 @@ extension FileSystemKind {
     /// FUSE file systems that several machines can mount at once, each with its own locks and page cache.
     private static let networks: Set<String> = ["sshfs", "glusterfs", "ceph", "ceph-fuse"]
 
-    /// How to use a store on this file system nevertheless; empty if that is impossible.
+    /// Advice on how to use a store on this file system anyway; empty if that is impossible.
     package var trustAdvice: String {
         guard case .network(let name) = self, Self.networks.contains(name) else { return "" }
         return " If no other machine ever writes there, \(FileSystem.trustVariable)=1 in the environment lets it open."

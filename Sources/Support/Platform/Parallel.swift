@@ -2,9 +2,9 @@ private import Dispatch
 
 /// Computes values on several threads at the same time.
 @usableFromInline package enum Parallel {
-    /// The threads that may still help: half of the processors, for all calls of the process together.
+    /// The number of helper threads that are available, shared by all calls in the process.
     ///
-    /// So the service keeps the others, and calls that run at the same time do not hinder each other.
+    /// The total is half of the processors, and at most four, so that concurrent calls do not starve the application.
     private static let free = Lock(min(System.processors / 2, 4))
 
     /// The values of `body` for each index below `count`, in order.

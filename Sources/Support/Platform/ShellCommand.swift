@@ -96,7 +96,7 @@ package struct ShellCommand: Sendable {
         }
     }
 
-    /// Leaves the pipe to a `cat`, which ends with the last background process.
+    /// Hands the pipe over to a `cat` process, which drains it until the last background process exits.
     ///
     /// Closing the pipe would kill a background process with SIGPIPE at its next write to standard error.
     private func handOver(_ pipe: File) {

@@ -3,9 +3,9 @@
 private import Dispatch
 private import Glibc
 
-/// A thread that waits for sockets, and runs the tasks that serve them.
+/// A single-threaded event loop that polls sockets, and runs the tasks that serve them.
 ///
-/// A request is read, executed and answered on this one thread, which saves the time to wake others.
+/// A request is read, executed and responded to on this one thread, which avoids the latency of waking other threads.
 @safe package final class SocketLoop: TaskExecutor {
     private struct Wait: Sendable {
         let socket: UnixSocket
@@ -49,9 +49,9 @@ private import Glibc
         if isLate { DispatchQueue.global().async { self.run(job) } }
     }
 
-    /// Waits until the socket is ready, or has ended; false after the time.
+    /// Waits until the socket is ready or closed; returns false on timeout.
     ///
-    /// Cancelling the task does not end the wait: end the socket instead.
+    /// Cancelling the task does not interrupt the wait; shut down the socket instead.
     package func wait(for socket: UnixSocket, until readiness: UnixSocket.Readiness, milliseconds: UInt64?) async
         -> Bool
     {
@@ -89,7 +89,7 @@ private import Glibc
         }
     }
 
-    /// Sleeps until a wait ends or a job comes, and wakes the tasks whose wait has ended.
+    /// Blocks in `poll` until a socket is ready, a wait times out or a job arrives, and resumes the affected tasks.
     private func sleep(_ waits: inout [Wait]) {
         var polls = waits.map { pollfd(fd: $0.socket.file.descriptor, events: $0.readiness.events, revents: 0) }
         polls.append(pollfd(fd: alarm.read.descriptor, events: Int16(POLLIN), revents: 0))

@@ -7,10 +7,9 @@ private import Synchronization
 
 /// The process and its clocks.
 package enum System {
-    /// The process number, which differs in a child made by `fork`.
+    /// The process ID, which differs in a child made by `fork`.
     ///
-    /// The number is cached, because every call of a store needs it, and asking the system takes longer than the rest
-    /// of some calls.
+    /// It is cached, because every store operation needs it, and `getpid` would dominate the cost of the cheapest ones.
     package static var processID: Int32 {
         let known = knownID.load(ordering: .relaxed)
         guard known == 0 else { return known }
@@ -55,7 +54,7 @@ package enum System {
         return unsafe String(cString: value)
     }
 
-    /// The number of processors that are in use.
+    /// The number of processors that are online.
     package static var processors: Int { max(1, sysconf(CInt(_SC_NPROCESSORS_ONLN))) }
 
     /// The size of a memory page in bytes, which is also LMDB's page size.

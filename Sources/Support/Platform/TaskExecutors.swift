@@ -1,13 +1,13 @@
 private import Synchronization
 
-/// Runs the steps of tasks where a function takes them, such as an event loop's `execute`.
+/// A task executor that passes each job to a closure, such as an event loop's `execute`.
 public final class HandedExecutor: TaskExecutor {
     private let execute: @Sendable (@escaping @Sendable () -> Void) -> Void
 
-    /// Creates an executor.
+    /// Creates an executor from a closure, which must run each job that it is given exactly once.
     public init(_ execute: @escaping @Sendable (@escaping @Sendable () -> Void) -> Void) { self.execute = execute }
 
-    /// Hands over one step of a task.
+    /// Passes a job to the closure.
     public func enqueue(_ job: consuming ExecutorJob) {
         let job = UnownedJob(job)
         execute { unsafe job.runSynchronously(on: self.asUnownedTaskExecutor()) }
@@ -15,7 +15,10 @@ public final class HandedExecutor: TaskExecutor {
 }
 
 extension HandedExecutor {
-    /// An executor for the requests of a server on one event loop, whose appends share their syncs.
+    /// Creates an executor for a server that handles its requests on one event loop.
+    ///
+    /// The executor counts the jobs that are queued on the loop. While others are waiting, an append does not run its
+    /// transaction on the loop's thread, so that concurrent appends can share one sync through group commit.
     public static func forRequests(_ execute: @escaping @Sendable (@escaping @Sendable () -> Void) -> Void) -> Self {
         let queued = Atomic(0)
         return Self { job in

@@ -3,9 +3,10 @@
 private import CPlatform
 private import Glibc
 
-/// A stream socket with a name in a directory, or a connection to one; no call blocks, except ``wait(until:milliseconds:)``.
+/// A listening or connected Unix domain stream socket.
 ///
-/// The child of a fork closes it, so that the other side notices the end of this process.
+/// No call blocks, except ``wait(until:milliseconds:)``. The child of a fork closes the socket, so that the peer
+/// notices when this process exits.
 @safe package final class UnixSocket: Sendable {
     /// What a socket can be ready for.
     package enum Readiness: Sendable {
@@ -36,11 +37,11 @@ private import Glibc
     package convenience init(listeningAt path: String, beside data: String) throws(SystemError) {
         let owner = try FileOwner(ofFilesBeside: data)
         try self.init(path)
-        // The file gets these permissions, less those of the process's mask.
+        // `bind` gives the socket file these permissions, minus the umask.
         _ = fchmod(file.descriptor, 0o600)
         try unsafe withAddress("bind") { unsafe bind($0, $1, $2) }
         do throws(SystemError) {
-            // Nobody can connect before `listen`, so the first permissions do no harm.
+            // Nobody can connect before `listen`, so the initial permissions are harmless.
             try owner.take(socket: path)
             guard listen(file.descriptor, 128) == 0 else { throw failure("listen") }
         } catch {
@@ -51,7 +52,8 @@ private import Glibc
 
     /// Connects to the socket at `path`.
     ///
-    /// - Throws: `ENOENT` if there is none, `ECONNREFUSED` if its process has ended, and `EAGAIN` if too many wait.
+    /// - Throws: `ENOENT` if there is no socket, `ECONNREFUSED` if nothing listens on it, and `EAGAIN` if its backlog
+    ///   is full.
     package convenience init(connectingTo path: String) throws(SystemError) {
         try self.init(path)
         try unsafe withAddress("connect") { unsafe connect($0, $1, $2) }
@@ -67,7 +69,7 @@ private import Glibc
         var directory: File?
         defer { withExtendedLifetime(directory) {} }
         if name.count >= MemoryLayout.size(ofValue: address.sun_path) {
-            // The path does not fit, but one through a descriptor of its directory does.
+            // The path is too long for `sun_path`, so reach the socket through a descriptor of its directory.
             let opened = try File(FileSystem.parent(of: file.path), O_RDONLY | O_DIRECTORY)
             directory = opened
             name = Array("/proc/self/fd/\(opened.descriptor)/\(file.path.split(separator: "/").last ?? "")".utf8)
@@ -83,7 +85,7 @@ private import Glibc
 
     private func failure(_ call: String) -> SystemError { SystemError(call: call, number: errno, path: file.path) }
 
-    /// The next connection; nil if none waits.
+    /// Accepts the next connection; returns nil if none is pending.
     package func accept() throws(SystemError) -> UnixSocket? {
         do throws(SystemError) {
             return try UnixSocket(file.path, "accept") { accept4(file.descriptor, nil, nil, Self.flags) }
@@ -114,7 +116,7 @@ private import Glibc
         return sent >= 0 ? sent : errno == EAGAIN || errno == EINTR ? 0 : nil
     }
 
-    /// Blocks this thread until the socket is ready, or has ended; returns false when the time is over.
+    /// Blocks this thread until the socket is ready or closed; returns false on timeout.
     ///
     /// A time of -1 means no limit.
     package func wait(until readiness: Readiness, milliseconds: Int64) -> Bool {
@@ -125,13 +127,13 @@ private import Glibc
         }
     }
 
-    /// Ends the input, and so each wait for it; the other side cannot send any more.
+    /// Shuts down the receiving side, which wakes any reader and stops the peer from sending.
     package func endInput() { shutdown(file.descriptor, CInt(SHUT_RD)) }
 
-    /// Ends the connection in both directions, and so each wait.
+    /// Shuts down the connection in both directions, which wakes any waiter.
     package func end() { shutdown(file.descriptor, CInt(SHUT_RDWR)) }
 
-    /// The number of the process at the other end, as this process sees it; nil if it is in another container.
+    /// The PID of the peer; nil if it is not visible in this PID namespace, as in another container.
     package var peer: Int32? {
         let process = holdfast_peer(file.descriptor)
         return process > 0 ? process : nil

@@ -2,10 +2,10 @@
 
 private import Glibc
 
-/// Tells the store whether other requests wait for the current thread, which is then an event loop.
+/// Tells the store whether the current thread is an event loop with other requests queued on it.
 ///
-/// A lone caller runs its transaction on its own thread. On a busy event loop, this would prevent group commit: the other
-/// requests could not reach the store during the sync, so each would get a sync of its own.
+/// A lone caller runs its transaction on its own thread. On a busy event loop, that would defeat group commit: the
+/// other requests could not reach the store during the sync, so each would need a sync of its own.
 package enum WaitingRequests {
     private static let key = {
         var key = pthread_key_t()

@@ -1,7 +1,7 @@
 // Unsafe: nothing checks that each task is woken exactly once, so each use must ensure it. `CheckedContinuation` checks
 // it, but each wait then takes an allocation and several atomic operations, which slows many concurrent appends.
 
-/// A suspended task that waits for a value, as `CheckedContinuation` without its check.
+/// A suspended task that waits for a value; like `CheckedContinuation`, but without the check.
 @safe @usableFromInline package struct WaitingTask<Value: Sendable>: Sendable {
     @usableFromInline let continuation: UnsafeContinuation<Value, Never>
 
@@ -16,6 +16,6 @@
         unsafe await withUnsafeContinuation { unsafe body(Self($0)) }
     }
 
-    /// Lets the task go on; call it exactly once.
+    /// Resumes the task; call it exactly once.
     @inlinable package func wake(with value: sending Value) { unsafe continuation.resume(returning: value) }
 }

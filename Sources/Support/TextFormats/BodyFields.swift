@@ -1,10 +1,10 @@
 package import RegionFailover
 
-/// The members of a request that changes settings: one that is absent keeps its value, and null removes the value.
+/// The fields of a request that patches settings: an absent field keeps its value, and null clears it.
 package struct BodyFields {
     private let members: [String: JSON]
 
-    /// Throws if the value is not an object, or has a member that is not in `known`.
+    /// Throws if the value is not an object, or has a field that is not in `known`.
     package init(_ json: JSON, known: [String]) throws(JSONError) {
         guard let members = json.members else { throw JSONError("The body is not a JSON object.") }
         if let name = members.keys.sorted().first(where: { !known.contains($0) }) {
@@ -15,10 +15,10 @@ package struct BodyFields {
         self.members = parsed
     }
 
-    /// Whether the body has this member, even if its value is null.
+    /// Whether the body has this field, even if its value is null.
     package func names(_ name: String) -> Bool { members[name] != nil }
 
-    /// The value of a member; nil if it is missing or null.
+    /// The value of a field; nil if it is missing or null.
     package func read<Value>(_ name: String, _ value: (JSON) -> Value?, _ what: String) throws(JSONError) -> Value? {
         guard let member = members[name], !member.isNull else { return nil }
         guard let value = value(member) else { throw JSONError("\"\(name)\" is not \(what).") }

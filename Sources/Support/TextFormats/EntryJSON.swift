@@ -45,7 +45,7 @@ extension OutstandingWrite {
 }
 
 extension ValueForm {
-    /// The JSON members for `bytes`, with names that start with `name`.
+    /// The JSON fields for `bytes`, with names that start with `name`.
     package func members(_ name: String, _ bytes: [UInt8]) -> [(String, JSON)] {
         var list = FieldList()
         addMember(to: &list, BytesName(name), bytes)
@@ -91,7 +91,7 @@ private func quote(_ text: inout [UInt8], _ body: (inout [UInt8]) -> Void) {
 
 /// Whether the bytes are valid UTF-8.
 private func isText(_ bytes: Span<UInt8>) -> Bool {
-    // ASCII needs no other check. The loop has no branch, so that it takes many bytes in one step.
+    // Fast path for ASCII. The loop is branch-free, so that the compiler can vectorise it.
     var bits: UInt8 = 0
     for index in 0..<bytes.count { bits |= bytes[index] }
     return bits < 0x80 || (try? UTF8Span(validating: bytes)) != nil

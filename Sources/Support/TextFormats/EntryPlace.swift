@@ -1,12 +1,12 @@
 package import RegionFailover
 
-/// The place of an entry in its queue, from the entry's object.
+/// The region, position and enqueue time of an entry, read from its JSON object.
 package struct EntryPlace {
     package let region: RegionID
     package let position: UInt64
     package let enqueuedAt: Timestamp
 
-    /// Reads the place without building a value for each member; nil for an object that 'dump' does not print.
+    /// Scans these fields without decoding the others; returns nil if the object is not in the format of `dump`.
     ///
     /// `before`: The region of the previous entry, which is reused if it is the same.
     package init?(_ object: InputObject, before: RegionID? = nil) {
@@ -27,7 +27,7 @@ package struct EntryPlace {
                 case .enqueuedAtMs: time = try Self.number(&scanner)
                 case nil: return nil
                 default:
-                    // Reading the write verifies the text again.
+                    // The string is validated later, when the write itself is decoded.
                     if scanner.next == UInt8(ascii: "\"") { _ = try scanner.text() } else { try scanner.skipValue() }
                 }
             }

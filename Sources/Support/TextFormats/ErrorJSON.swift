@@ -3,7 +3,7 @@ internal import ReplayFormat
 package import ReplayStore
 
 extension HoldfastError {
-    /// The error as one JSON object, with only the members that are set.
+    /// The error as one JSON object, with only the fields that are set.
     package var json: JSON { .object([("error", .object(members))]) }
 
     package var members: [(String, JSON)] {
@@ -23,7 +23,7 @@ extension HoldfastError {
 // MARK: - Between processes
 
 extension HoldfastError {
-    /// The members from which another process rebuilds the error; they omit the path, which can differ there.
+    /// The fields from which another process rebuilds the error; the path is omitted, because it can differ there.
     package var allMembers: JSONFields {
         let marks = text.parts.contains { $0.meaning != nil }
         let more: JSONFields = [
@@ -33,7 +33,7 @@ extension HoldfastError {
         return JSONFields(members.filter { $0.0 != "path" } + more.all)
     }
 
-    /// Reads ``allMembers``; the code of a newer version becomes `unknownCommand`.
+    /// Decodes ``allMembers``; an unknown error code from a newer version becomes `unknownCommand`.
     package init(_ members: JSONFields) throws(JSONError) {
         var parts: [(words: String, meaning: ErrorText.Meaning?)] = []
         let whole: JSONFields = ["words": try members.required("message", String.self)]

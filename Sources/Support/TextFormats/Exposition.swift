@@ -4,13 +4,13 @@ package import ReplayStore
 extension MetricName {
     /// The kind and the help text of a metric that can be computed from the store; nil for the others.
     ///
-    /// The other metrics are known only to the process that has the store open. The help text is the one in the article
-    /// "Metrics".
+    /// The other metrics are known only to the process that has the store open. A test checks that each help text
+    /// matches its row in `Documentation/Metrics.md`.
     package var known: (kind: Exposition.Kind, help: String)? {
         switch self {
         case .acceptedWrites: (.counter, "Writes that were queued for the region.")
         case .acknowledgedWrites: (.counter, "Entries that left the queue because the region received them.")
-        case .drainedWrites: (.counter, "Entries that left the queue by a drain.")
+        case .drainedWrites: (.counter, "Entries that were removed from the queue by a drain.")
         case .droppedWrites:
             (.counter, "Entries that were dropped: to make room, for their age, or by an operator.")
         case .parkedWrites: (.counter, "Entries that the region refused too often, and that became dead letters.")
@@ -22,15 +22,15 @@ extension MetricName {
         case .queueStoredBytes: (.gauge, "Bytes of the queued entries as stored.")
         case .queueOldestSeconds: (.gauge, "The age of the oldest queued entry; 0 for an empty queue.")
         case .queueLimitRatio:
-            (.gauge, "The used share of the queue's limits, \(Self.ofNearest)")
+            (.gauge, "The fraction of the queue's limits that is used, \(Self.ofNearest)")
         case .queueCompressionRatio: (.gauge, "Raw bytes per stored byte; 0 for an empty queue.")
         case .deadLetters: (.gauge, "Dead letters that were neither retried nor discarded.")
         case .needsResync: (.gauge, "1 when replay alone can no longer bring the region up to date.")
         case .paused: (.gauge, "1 while the replay is paused.")
         case .totalLimitRatio:
-            (.gauge, "The used share of the limits for all queues together, \(Self.ofNearest)")
-        case .regionState: (.gauge, "1 for the region's present state, 0 for every other state.")
-        case .awaitsReadmission: (.gauge, "1 while a demoted region answers, and cannot lead until it is readmitted.")
+            (.gauge, "The fraction of the total limits for all queues that is used, \(Self.ofNearest)")
+        case .regionState: (.gauge, "1 for the region's current state, 0 for every other state.")
+        case .awaitsReadmission: (.gauge, "1 while a demoted region is responding again but has not been readmitted.")
         case .acceptedBytes, .duplicateWrites, .refusedCalls, .commits, .transactionSeconds, .syncSeconds,
             .callsPerCommit, .sentWrites, .redeliveredWrites, .failedSends, .sendSeconds, .batchEntries, .rateLimit,
             .secondsToDrained, .queueGrowth:

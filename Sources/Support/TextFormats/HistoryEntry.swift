@@ -4,7 +4,7 @@ package import ReplayStore
 
 /// An entry of the history.
 package enum HistoryEntry: Sendable, JSONValue {
-    /// `cause` is set for a change of the primary, unless a call of the library or an earlier release has made it.
+    /// `cause` is set for a change of primary, unless it was made by a library call or by an earlier release.
     case event(number: UInt64, FailoverEvent, cause: LeadCause?)
     case removal(Removal)
 

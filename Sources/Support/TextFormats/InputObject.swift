@@ -1,4 +1,4 @@
-/// An object of an input, or invalid text in its place.
+/// A JSON object that was split from an input, or the invalid text that was found instead.
 package struct InputObject {
     /// The object's bytes, as in the input.
     package var text: ArraySlice<UInt8>
@@ -19,7 +19,7 @@ package struct InputObject {
     /// Whether the next object continues `text`.
     package var hasRest = false
 
-    /// The object's place in the input; `line` counts from the object's first line.
+    /// The object's location in the input; `line` is an offset from the object's first line.
     package func place(line offset: UInt64 = 0) -> InputPlace {
         InputPlace(line: line + offset, object: isAlone ? nil : number)
     }
@@ -30,13 +30,13 @@ extension InputObject {
     package init(_ text: [UInt8]) { self.init(text: text[...], line: 1, number: 1) }
 }
 
-/// The place of an object in an input.
+/// The location of an object in an input.
 package struct InputPlace: Sendable, Equatable {
     /// The line, from 1.
     package var line: UInt64
     /// The object's number; nil if the line number identifies it.
     package var object: UInt64?
 
-    /// The place as the beginning of a sentence, such as `Line 7` or `Line 7, object 3`.
+    /// The location as the beginning of a sentence, such as `Line 7` or `Line 7, object 3`.
     package var name: String { "Line \(line)" + (object.map { ", object \($0)" } ?? "") }
 }

@@ -1,6 +1,6 @@
 internal import Bytes
 
-/// A JSON value whose members keep their order, so that equal values are always printed the same way.
+/// A JSON value whose fields keep their order, so that equal values are always printed the same way.
 package enum JSON: Sendable, Equatable {
     case null
     case bool(Bool)
@@ -10,7 +10,7 @@ package enum JSON: Sendable, Equatable {
     case string(String)
     case array([JSON])
     case object([(String, JSON)])
-    /// A value that is already JSON text, which is several times as fast for long lists.
+    /// A value that is already serialised, which makes printing long lists several times faster.
     case written([UInt8])
 
     package static func == (lhs: JSON, rhs: JSON) -> Bool { lhs.line == rhs.line }
@@ -55,7 +55,7 @@ package enum JSON: Sendable, Equatable {
         }
     }
 
-    /// The members whose value is not nil.
+    /// The fields whose value is not nil.
     package static func members(_ all: KeyValuePairs<String, JSON?>) -> [(String, JSON)] {
         all.compactMap { name, value in value.map { (name, $0) } }
     }
@@ -76,7 +76,7 @@ package struct JSONError: Error, CustomStringConvertible {
 extension JSON {
     /// Parses one JSON value in UTF-8 or UTF-16.
     ///
-    /// An error names the place in the text, but never repeats the text, which may be secret.
+    /// An error gives the location in the text, but never quotes the text, which may be secret.
     package init(parsing text: [UInt8]) throws(JSONError) {
         var decoder = TextDecoder()
         let decoded: [UInt8]
@@ -96,16 +96,16 @@ extension JSON {
         self = try reader.document()
     }
 
-    /// The members of an object; nil for anything else.
+    /// The fields of an object; nil for anything else.
     package var members: [String: JSON]? {
         guard case .object(let members) = self else { return nil }
         return Dictionary(members, uniquingKeysWith: { _, last in last })
     }
 
-    /// Whether the value is null, which has the same meaning as an absent member.
+    /// Whether the value is null, which has the same meaning as an absent field.
     package var isNull: Bool { if case .null = self { true } else { false } }
 
-    /// The value as a whole number from 0 on, even if it is written as a string.
+    /// The value as a non-negative integer, even if it is written as a string.
     package var unsignedValue: UInt64? {
         guard let number = wholeNumber, !number.isNegative || number.magnitude == 0 else { return nil }
         return number.magnitude

@@ -2,11 +2,12 @@
 struct JSONReader: ~Escapable {
     private(set) var scanner: JSONScanner
 
-    /// The greatest depth of nested arrays and objects.
+    /// The maximum nesting depth of arrays and objects.
     private static let depthMax = 64
-    /// The most values in a text: each needs much more memory than the two bytes that it can take in the text.
+    /// The maximum number of values in a document, which bounds memory use.
     ///
-    /// The largest call, with 65,536 writes that have all fields, has fewer.
+    /// A parsed value needs far more memory than the two bytes that it can occupy in the text. The largest valid call,
+    /// 65,536 writes with all fields, stays below this limit.
     private static let valuesMax = 1 << 19
     private var values = 0
 

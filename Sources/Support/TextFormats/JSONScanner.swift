@@ -77,13 +77,13 @@ struct JSONScanner: ~Escapable {
         }
     }
 
-    /// Reads a word that is a value in other languages, but not in JSON.
+    /// Reads a literal that other languages allow but JSON does not, such as `NaN`.
     mutating func takeForeignWord() -> String? {
         let words = ["NaN", "nan", "Infinity", "-Infinity", "-inf", "inf", "None", "undefined", "NULL"]
         return words.first { take(word: $0) }
     }
 
-    /// Reads the name of an object's next member, up to its value; returns nil at the object's end.
+    /// Reads the name of an object's next field, up to its value; returns nil at the object's end.
     ///
     /// The opening brace must have been read before.
     mutating func name(isFirst: Bool) throws(JSONError) -> Text? {

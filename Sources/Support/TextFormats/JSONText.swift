@@ -1,7 +1,7 @@
 internal import Bytes
 
-// Numbers and bytes as text. Each function reserves memory for the longest possible text once: a check for each byte
-// took most of the time for printing a queue.
+// Serialisation of numbers and bytes. Each function reserves capacity once, for the longest possible text, because a
+// capacity check for each byte would dominate the time to print a queue.
 
 extension [UInt8] {
     /// Adds a whole number in decimal digits.
@@ -41,13 +41,13 @@ extension [UInt8] {
         }
     }
 
-    /// Adds text as a string of JSON, with its quotes.
+    /// Appends text as a quoted JSON string.
     mutating func append(quoting text: String) {
         let utf8 = text.utf8
         append(quoting: utf8.span)
     }
 
-    /// Adds valid UTF-8 as a string of JSON, with its quotes.
+    /// Appends valid UTF-8 as a quoted JSON string.
     ///
     /// It escapes U+007F to U+009F too, because they can control a terminal.
     mutating func append(quoting text: Span<UInt8>) {
@@ -105,7 +105,7 @@ extension OutputSpan where Element == UInt8 {
 
 /// Whether all bytes are printable ASCII without quotes and backslashes.
 ///
-/// The loop has no branch, so that the compiler compares many bytes in one step.
+/// The loop is branch-free, so that the compiler can vectorise it.
 private func isPlain(_ bytes: Span<UInt8>) -> Bool {
     var others: UInt8 = 0
     for index in 0..<bytes.count {

@@ -1,13 +1,13 @@
 package import RegionFailover
 
-/// A value with one form in JSON.
+/// A value that can be encoded as JSON.
 package protocol JSONValue {
     var json: JSON { get }
 }
 
-/// A value that can also be read from that form.
+/// A value that can also be decoded from JSON.
 package protocol JSONReadable: JSONValue {
-    /// The form, for a message such as "is not a whole number".
+    /// A description of the expected value, for a message such as "is not a whole number".
     static var form: String { get }
 
     init?(json: JSON)
@@ -94,13 +94,13 @@ extension Array: JSONReadable where Element: JSONReadable {
     }
 }
 
-/// The members of a JSON object, to be read by their names; null counts as absent.
+/// The fields of a JSON object, to be read by their names; null counts as absent.
 package struct JSONFields: Sendable, ExpressibleByDictionaryLiteral, JSONReadable {
     package var all: [(String, JSON)]
 
     package init(_ all: [(String, JSON)]) { self.all = all }
 
-    /// Leaves out the members that are nil.
+    /// Leaves out the fields that are nil.
     package init(dictionaryLiteral members: (String, (any JSONValue)?)...) {
         all = members.compactMap { name, value in value.map { (name, $0.json) } }
     }
@@ -112,7 +112,7 @@ package struct JSONFields: Sendable, ExpressibleByDictionaryLiteral, JSONReadabl
         self.all = all
     }
 
-    /// The value of a member; nil if it is absent.
+    /// The value of a field; nil if it is absent.
     package func optional<Value: JSONReadable>(_ name: String, _: Value.Type = Value.self) throws(JSONError) -> Value? {
         guard var json = all.first(where: { $0.0 == name })?.1, !json.isNull else { return nil }
         if case .written(let text) = json { json = try JSON(InputObject(text)) }
@@ -120,13 +120,13 @@ package struct JSONFields: Sendable, ExpressibleByDictionaryLiteral, JSONReadabl
         return value
     }
 
-    /// The value of a member that must be there.
+    /// The value of a field that must be there.
     package func required<Value: JSONReadable>(_ name: String, _: Value.Type = Value.self) throws(JSONError) -> Value {
         guard let value: Value = try optional(name) else { throw JSONError("\"\(name)\" is missing") }
         return value
     }
 
-    /// The case of an enumeration that a member names; nil if it is absent.
+    /// The case of an enumeration that a field names; nil if it is absent.
     package func choice<Value: CaseIterable>(_ name: String, by word: (Value) -> String) throws(JSONError) -> Value? {
         guard let text: String = try optional(name) else { return nil }
         guard let value = Value.allCases.first(where: { word($0) == text }) else {

@@ -1,7 +1,8 @@
-/// Finds the end of an object piece by piece, only from its braces and quotes.
+/// Incrementally finds the end of an object by tracking only its brackets and quotes.
 ///
-/// An object can take several lines. An invalid object ends with its line. If it takes several lines, it ends where a
-/// line starts with another object or with a closing brace.
+/// An object can span several lines. After invalid input, the scan resynchronises so that later objects are not lost:
+/// an invalid object ends with its line, or, if it already spans several lines, at the next line that starts with
+/// another object or with a closing brace.
 struct ObjectScan {
     private enum Phase {
         case object, follow, broken
@@ -95,7 +96,7 @@ struct ObjectScan {
 
     /// Scans the object itself; returns true if another object starts before its closing brace.
     private mutating func scan(_ bytes: Span<UInt8>, _ around: InputContext) -> Bool {
-        // This loop scans most bytes, so it uses a local variable instead of storing a member each time.
+        // This is the hot loop, so it keeps the offset in a local variable instead of updating `index`.
         var place = index
         defer { index = max(index, place) }
         while place < bytes.count {

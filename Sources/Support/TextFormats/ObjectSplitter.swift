@@ -1,4 +1,4 @@
-/// Splits an input into objects: one per line, over several lines, one after the other, or in an array.
+/// Splits a stream into JSON objects, which may be JSON lines, pretty-printed, concatenated, or in an array.
 ///
 /// It holds only one object in memory, and returns it as soon as its line is complete.
 package struct ObjectSplitter {
@@ -32,7 +32,7 @@ package struct ObjectSplitter {
     private var fault: String?
     private var isRest = false
 
-    /// `areCommands`: Whether each line has one command, which gets one answer.
+    /// `areCommands`: Whether each line has one command, which gets one response.
     package init(lengthMax: Int, areCommands: Bool = false) {
         self.lengthMax = lengthMax
         around.areCommands = areCommands

@@ -1,12 +1,12 @@
 internal import Bytes
 
-/// Takes the members of an object, one after the other.
+/// A builder that receives the fields of an object in order.
 protocol ObjectFields {
-    /// `value`: Adds the member's value to a text.
+    /// `value`: Adds the field's value to a text.
     mutating func add(_ name: MemberName, _ value: (inout [UInt8]) -> Void)
 }
 
-/// An object that is written as text at once, without a value for each member.
+/// Serialises an object directly, without building a `JSON` value for each field.
 struct ObjectText: ObjectFields {
     private var text: [UInt8] = []
 
@@ -17,16 +17,16 @@ struct ObjectText: ObjectFields {
         value(&text)
     }
 
-    /// The object, which must have a member.
+    /// The object, which must have a field.
     consuming func json() -> JSON {
-        // The first member has a comma before it, like the others.
+        // Every field is written with a leading comma, so turn the first comma into the opening brace.
         text[0] = UInt8(ascii: "{")
         text.append(UInt8(ascii: "}"))
         return .written(text)
     }
 }
 
-/// A list of members, to which others can be added.
+/// A list of fields, to which others can be added.
 struct FieldList: ObjectFields {
     private(set) var members: [(String, JSON)] = []
 
@@ -37,7 +37,7 @@ struct FieldList: ObjectFields {
     }
 }
 
-/// The name of a member, and its text in an object: a comma, the name and a colon.
+/// The name of a field, and its text in an object: a comma, the name and a colon.
 struct MemberName {
     let name: String
     let text: [UInt8]
@@ -57,7 +57,7 @@ struct MemberName {
     static let timestampMs = Self("timestampMs")
 }
 
-/// The names of the members that can have the same bytes.
+/// The field names for the different encodings of one byte string.
 struct BytesName {
     let text, count, hash, hex, base64: MemberName
 

@@ -27,7 +27,7 @@ extension FailoverPlan.Region {
         )
     }
 
-    /// The numbers of what the region lacks.
+    /// Counts of the writes that the region is missing.
     package var missing: [(String, JSON)] {
         [
             ("entries", .unsigned(pending.entries)), ("bytes", .unsigned(pending.bytes)),
@@ -38,7 +38,7 @@ extension FailoverPlan.Region {
 }
 
 extension Promotion {
-    /// The counts of what the new acting primary lacks, from a plan made after the promotion.
+    /// Counts of the writes that the new primary is missing, from a plan that was made after the promotion.
     ///
     /// Without a plan the result is empty, because the caller must report the promotion even then.
     package func missing(_ plan: FailoverPlan?) -> [(String, JSON)] {

@@ -16,7 +16,7 @@ package func printable(_ text: String, keepingLines: Bool = false) -> String {
 
 /// Whether `text` has only printable ASCII characters.
 package func isPlain(_ text: String) -> Bool {
-    // The loop has no branch, so that it takes many bytes in one step.
+    // The loop is branch-free, so that the compiler can vectorise it.
     let bytes = text.utf8.span
     var others: UInt8 = 0
     for index in 0..<bytes.count { others |= bytes[index] &- 0x20 < 0x5F ? 0 : 1 }

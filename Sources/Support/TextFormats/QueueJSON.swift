@@ -2,7 +2,7 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-// The receipts and the settings of a queue, as the HTTP API and the control socket have them.
+// The JSON encoding of receipts and queue settings, for the HTTP API and the control socket.
 
 extension AppendReceipt: JSONValue {
     package var json: JSON {
@@ -13,7 +13,7 @@ extension AppendReceipt: JSONValue {
         ])
     }
 
-    /// Reads a receipt, but for its events and its durability.
+    /// Decodes a receipt, except for its events and its durability, which the JSON does not contain.
     package init(_ members: JSONFields) throws(JSONError) {
         let first: UInt64 = try members.required("first")
         let (end, overflow) = first.addingReportingOverflow(try members.required("accepted"))

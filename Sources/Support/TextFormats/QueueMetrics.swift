@@ -37,7 +37,7 @@ package struct QueueMetrics: Sendable {
         limits = try view.totalLimits()
     }
 
-    /// Adds every metric of the library that the stored state shows.
+    /// Adds every library metric that can be computed from the stored state.
     package func add(to exposition: inout Exposition, _ statuses: [RegionStatus], now: Timestamp) {
         for name in MetricName.allCases {
             guard let (kind, help) = name.known else { continue }

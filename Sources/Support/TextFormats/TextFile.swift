@@ -1,6 +1,6 @@
 private import Platform
 
-/// A small text file that people edit, such as a file of headers, tokens or certificates.
+/// A small hand-edited text file, such as a file of headers, tokens or certificates.
 ///
 /// It can be in UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and with any line endings.
 package struct TextFile: Sendable, Hashable {
@@ -57,7 +57,7 @@ package struct TextFile: Sendable, Hashable {
         self.text = String(text)
     }
 
-    /// The lines without surrounding whitespace, numbered from 1; empty ones and those that begin with `#` are left out.
+    /// The trimmed lines, numbered from 1, except for empty lines and those that begin with `#`.
     package var lines: [(number: Int, text: String)] {
         zip(1..., text.split(separator: "\n", omittingEmptySubsequences: false)).compactMap { number, line in
             let line = line.trimmingWhitespace

@@ -1,4 +1,4 @@
-/// A whole number in the notations of other programs: `7`, `7.0`, `7e2`.
+/// An integer in any notation that other programs produce, such as `7`, `7.0` or `7e2`.
 struct WholeNumber {
     var isNegative = false
     var magnitude: UInt64 = 0
@@ -8,7 +8,7 @@ struct WholeNumber {
         case noNumber, fraction, rounded, tooLarge
     }
 
-    /// From here on, a `Double` cannot represent every whole number, so a number that was converted may be wrong.
+    /// The bound from which a `Double` cannot represent every integer, so that a converted number may be wrong.
     private static let exactEnd: UInt64 = 1 << 53
 
     /// The number with its sign; nil if that does not fit into 64 bits.

@@ -14,7 +14,7 @@ package struct WriteFields {
     package var value: [UInt8]?
     package var clock: [UInt8]?
     package var timestamp: Timestamp?
-    /// The place in a queue, if the object describes a queue's entry.
+    /// The position in a queue, if the object describes a queue entry.
     package var position: UInt64?
     package var enqueuedAt: Timestamp?
 

@@ -81,7 +81,7 @@ extension WriteFields {
 /// A write of an input, with or without an identity.
 package enum InputWrite {
     case known(OutstandingWrite)
-    /// A write that the store is to number.
+    /// A write without an identity, to which the store assigns one.
     case new(NewWrite)
 
     package var timestamp: Timestamp? {
@@ -101,10 +101,10 @@ package enum InputWrite {
 
 /// Decodes the writes of an input, which must all have an identity, or all have none.
 ///
-/// A write without an identity among others is a mistake of the program that wrote the input. If the store numbered it,
-/// a second run of the same input would queue it twice.
+/// If only some writes lack an identity, the program that produced the input has a bug. If the store assigned them one,
+/// appending the same input again would queue them twice.
 package struct InputWrites {
-    /// The incarnation of the objects that have none; with it, each object needs an origin and a sequence.
+    /// The default incarnation; if it is set, each object needs an origin and a sequence.
     private let incarnation: UInt64?
     /// Whether the writes have identities; nil before the first one.
     private var haveIdentities: Bool?

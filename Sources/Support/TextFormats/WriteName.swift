@@ -1,4 +1,4 @@
-/// The names of the members of a write's JSON object.
+/// The names of the fields of a write's JSON object.
 enum WriteName: String, CaseIterable {
     // The most common names come first, because the search uses this order.
     case origin, incarnation, sequence, key, value, kind, timestampMs
@@ -53,7 +53,7 @@ enum WriteName: String, CaseIterable {
     }
 }
 
-/// The number of letters to change, add or remove to convert one word into the other.
+/// The Levenshtein distance between two words.
 package func editDistance(_ first: String, _ second: String) -> Int {
     let (first, second) = (Array(first), Array(second))
     var row = Array(0...second.count)

@@ -11,7 +11,7 @@ package enum ContentCoding {
         case malformed(String)
     }
 
-    /// Higher levels save a few percent of JSON lines, and take longer than a fast link needs to carry the difference.
+    /// Higher levels shrink JSON lines by only a few percent more, which costs more time than it saves on a fast link.
     private static let level: CInt = 1
 
     /// Encodes a body as one frame that declares its decoded size; nil if zstd has no memory.
@@ -28,7 +28,7 @@ package enum ContentCoding {
     ///
     /// A one-shot decompression uses its output as the window, so a frame cannot demand further memory.
     package static func decode(_ body: [UInt8], bytesMax: Int) throws(Fault) -> [UInt8] {
-        // The two highest values stand for a frame without a size, and for bytes that are no frame.
+        // The two highest values are ZSTD_CONTENTSIZE_UNKNOWN and ZSTD_CONTENTSIZE_ERROR.
         let declared = unsafe ZSTD_getFrameContentSize(body, body.count)
         let isDeclared = declared < UInt64.max - 1
         if isDeclared, declared > bytesMax { throw .tooLarge }

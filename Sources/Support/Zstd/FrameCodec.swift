@@ -9,8 +9,8 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
 
 /// Compresses and decompresses single zstd frames, from any thread.
 ///
-/// The codec reuses zstd's contexts, one call at a time, because creating one takes longer than a small frame. Pointers
-/// are never passed outside this file.
+/// The codec pools zstd's contexts, each used by one call at a time, because creating a context takes longer than
+/// processing a small frame. Pointers are never passed outside this file.
 @safe package final class FrameCodec: Sendable {
     /// The unused contexts, stored as addresses because the standard library's pointers are not `Sendable`.
     private let idle = Lock<Idle>(Idle())

@@ -6,9 +6,9 @@ private import Platform
 /// It owns zstd's objects, which any number of calls can use at once, because zstd only reads them.
 @safe final class TrainedDictionary: Sendable {
     private let bytes: [UInt8]
-    /// The decompressor's object, as an address.
+    /// The address of the `ZSTD_DDict`.
     private let reading: UInt
-    /// The compressor's objects by level, created at their first use.
+    /// The addresses of the `ZSTD_CDict` for each compression level, created on first use.
     private let writing = Lock<[Int: UInt]>([:])
 
     /// Loads a dictionary from ``train(_:capacity:)``; returns nil if zstd does not accept it.
@@ -26,7 +26,7 @@ private import Platform
 
     var decompressor: OpaquePointer? { unsafe OpaquePointer(bitPattern: reading) }
 
-    /// The compressor's object for a level; nil if memory is exhausted.
+    /// The `ZSTD_CDict` for a compression level; nil if memory is exhausted.
     func compressor(level: Int) -> OpaquePointer? {
         let address = writing.withLock { known -> UInt? in
             if let address = known[level] { return address }
@@ -42,7 +42,7 @@ private import Platform
 extension FrameCodec {
     /// Trains a dictionary of at most `capacity` bytes from `samples`; returns nil if zstd cannot.
     ///
-    /// Training needs some hundred samples, whose total size is about a hundred times that of the dictionary.
+    /// Training needs a few hundred samples, whose total size is about a hundred times that of the dictionary.
     package static func train(_ samples: [[UInt8]], capacity: Int) -> [UInt8]? {
         let contents = Array(samples.joined())
         let sizes = samples.map(\.count)

@@ -1,7 +1,7 @@
 // XXH3 with seed 0 and the default secret, from the header of xxHash.
 //
-// C compiles it, because Swift does not unroll the loops of inline functions that it imports. A long hash would take
-// 1.6 times as many instructions.
+// This is compiled as C, because Swift does not unroll the loops of imported inline functions. Hashing a long input
+// would take 1.6 times as many instructions.
 #ifndef HOLDFAST_CXXHASH_H
 #define HOLDFAST_CXXHASH_H
 
