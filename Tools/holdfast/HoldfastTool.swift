@@ -5,38 +5,41 @@ import ToolOptions
 @main struct HoldfastTool: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "holdfast",
-        abstract: "Inspect, change, check and compact a store of queued writes.",
+        abstract: "Operate Holdfast's replay queues and region failover.",
         discussion: """
-            A store is a directory. Create one, queue writes for a region that cannot be reached, and list the queues:
+            A store is a directory with one durable queue for each region. This example creates a store, queues a \
+            write for an unreachable region, and lists the queues:
 
               holdfast init store --local us --regions us,eu
               echo '{"origin":"us","sequence":1,"key":"k","value":"v"}' >writes.jsonl
               holdfast append store --region eu --incarnation 0 writes.jsonl
               holdfast queues store
 
-            Most subcommands also take the URL of a holdfast-node in place of a directory.
-            digest, simulate, snapshot and upgrade are rarely needed. 'holdfast help digest' describes digest.
+            Most subcommands also accept the URL of a holdfast-node in place of a directory. Four rarely needed \
+            subcommands are not listed below: digest, simulate, snapshot and upgrade. Use 'holdfast help <subcommand>' \
+            to read about them.
 
-            Results go to standard output, everything else to standard error. Exit codes: 0 success, 1 refused or \
-            other error, 64 usage, 65 damaged or malformed, 66 not found, 73 cannot create, 74 input or output, 75 in \
-            use or not reached (try later), 77 permission, 78 format too new, 130 ended by Ctrl-C, 143 by SIGTERM.
+            Results go to standard output, and everything else goes to standard error. Exit codes: 0 success, 1 \
+            request refused or other error, 64 usage error, 65 damaged store or malformed input, 66 not found, 73 \
+            cannot create, 74 I/O error, 75 in use or unreachable (retry later), 77 permission denied, 78 format too \
+            new, 130 interrupted by Ctrl-C, 143 terminated by SIGTERM.
             """,
         version: programVersion,
         groupedSubcommands: [
-            CommandGroup(name: "Create and fill", subcommands: [Init.self, Append.self, Load.self]),
+            CommandGroup(name: "Setup and input", subcommands: [Init.self, Append.self, Load.self]),
             CommandGroup(
-                name: "Inspect",
+                name: "Inspection",
                 subcommands: [
                     Info.self, Queues.self, Stats.self, Records.self, Get.self, Lost.self, Dump.self, History.self,
                     Snapshot.self,
                     Digest.self, Diff.self,
                 ]
             ),
-            CommandGroup(name: "Deliver", subcommands: [Replay.self, Ack.self, Drain.self, DeadLetterQueue.self]),
-            CommandGroup(name: "Take entries out", subcommands: [Drop.self, Park.self, Move.self]),
-            CommandGroup(name: "Fail over", subcommands: [Region.self, Replication.self]),
+            CommandGroup(name: "Delivery", subcommands: [Replay.self, Ack.self, Drain.self, DeadLetterQueue.self]),
+            CommandGroup(name: "Queue editing", subcommands: [Drop.self, Park.self, Move.self]),
+            CommandGroup(name: "Failover", subcommands: [Region.self, Replication.self]),
             CommandGroup(
-                name: "Maintain",
+                name: "Maintenance",
                 subcommands: [
                     Check.self, Compact.self, Backup.self, Restore.self, Recover.self, Upgrade.self, Doctor.self,
                     ClockChanges.self, Simulate.self, CrashTest.self, Version.self,

@@ -23,7 +23,7 @@ struct Version: ParsableCommand {
         ])
     }
 
-    /// The compiler's version, as exactly as conditional compilation can tell.
+    /// The compiler's version, as precisely as conditional compilation can determine it.
     private static var swift: String {
         #if compiler(>=6.4)
         "6.4 or later"

@@ -8,10 +8,11 @@ extension Region {
             commandName: "add",
             abstract: "Add a region with an empty queue.",
             discussion: """
-                The region is a healthy secondary at once, and gets only the writes that are queued for it from now on. \
-                Copy the earlier data to it by other means. If the deployment has tiers, the region is in none of them: \
-                'region failover --tiers' lets it become the primary. Its queue has no limits until 'region limits' sets \
-                them. Adding a region again changes nothing.
+                The region starts as a healthy secondary, and receives only the writes that are queued for it from now \
+                on, so you must copy the existing data to it by other means. If the deployment has failover tiers, the \
+                new region is in none of them: add it with 'region failover --tiers' to make it a candidate for \
+                primary. Its queue is unlimited until you set limits with 'region limits'. Adding a region that \
+                already exists changes nothing.
 
                 Example:
                   holdfast region add ./store --region sa-east-1
@@ -30,7 +31,7 @@ extension Region {
 }
 
 extension StoreAccess {
-    /// Changes the named settings of the deployment.
+    /// Changes the given settings of the deployment, and keeps the others.
     func configure(_ changes: JSONFields) async throws(HoldfastError) -> [FailoverEvent] {
         try FailoverOutcome(try await answer(ControlMessage("configure", changes))).events
     }

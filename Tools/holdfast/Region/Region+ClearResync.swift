@@ -5,7 +5,7 @@ extension Region {
     struct ClearResync: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "clear-resync",
-            abstract: "Record that a region with lost writes was brought up to date by other means.",
+            abstract: "Clear a region's needsResync flag after you have restored its missing writes.",
             discussion: """
                 Example:
                   holdfast region clear-resync ./store --region eu-west-1

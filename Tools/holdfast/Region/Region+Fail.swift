@@ -8,12 +8,14 @@ extension Region {
             commandName: "fail",
             abstract: "Declare the acting primary failed, and promote the next region.",
             discussion: """
-                'holdfast region plan' says which region that is. Outstanding writes and dead letters do not prevent the \
-                promotion; the output has their numbers. Pass the new epoch to every system that must refuse requests \
-                from the old primary.
+                Run 'holdfast region plan' first to see which region will be promoted. Queued writes and dead letters \
+                do not block the promotion; the output reports how many there are. The new epoch is a fencing token: \
+                pass it to every system that must reject requests from the old primary.
 
-                With leases, the command waits until those of the old primary have ended, and prints the number of its \
-                closing meanwhile. To skip the wait, switch the region off then, and give that number to a second command.
+                If leases are enabled, the command waits for the old primary's leases to expire, and meanwhile prints \
+                the number of the pending failover (its 'closing' number). To skip the wait, power the old primary off \
+                after that number has appeared, and then run the command a second time with --primary-is-off and that \
+                number.
 
                 Examples:
                   holdfast region fail ./store --region us-east-1 --if-epoch 1
@@ -29,11 +31,12 @@ extension Region {
             transform: regionArgument
         )
         var successor: RegionID?
-        @Flag(help: "With --to: promote the region even if it is silent or in no tier.")
+        @Flag(help: "With --to: promote the region even if it has missed its heartbeats or is in no tier.")
         var force = false
         @Option(
             help: ArgumentHelp(
-                "Finish this failover at once: the region was switched off after it began.",
+                "Complete the pending failover with this number without waiting for leases. Use it only if the old "
+                    + "primary was powered off after that failover began.",
                 valueName: "closing"
             )
         )
@@ -43,10 +46,10 @@ extension Region {
 
         func validate() throws {
             guard primaryIsOff == nil || successor == nil else {
-                throw ValidationError("--primary-is-off finishes a failover that has begun, so it takes no --to.")
+                throw ValidationError("--primary-is-off completes a pending failover, so it cannot be used with --to.")
             }
             guard force, successor == nil else { return }
-            throw ValidationError("--force needs --to, the region that leads then.")
+            throw ValidationError("--force needs --to, which names the region to promote.")
         }
 
         var afterInterruption: String? {

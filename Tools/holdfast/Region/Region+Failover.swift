@@ -7,10 +7,11 @@ extension Region {
     struct Failover: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "failover",
-            abstract: "Show or change the settings of the failure detector and the failover.",
+            abstract: "Show or change the failure detection and failover settings.",
             discussion: """
-                Settings that are not given keep their values. This changes no primary: 'region fail' does that. A service \
-                that opens the store with 'openOrCreate(at:applying:)' restores its own settings when it starts.
+                Settings that you omit keep their values. This command does not start a failover; use 'region fail' \
+                for that. A service that opens the store with 'openOrCreate(at:applying:)' reapplies its own settings \
+                each time it starts.
 
                 Examples:
                   holdfast region failover ./store
@@ -23,26 +24,31 @@ extension Region {
         }
 
         @OptionGroup var argument: StoreArgument
-        @Option(help: "Whether a silent primary is replaced without an operator.")
+        @Option(help: "Whether to fail over automatically when the primary stops sending heartbeats.")
         var automatic: Switch?
-        @Option(help: ArgumentHelp("How long a region may be silent before it becomes suspect.", valueName: "duration"))
+        @Option(
+            help: ArgumentHelp(
+                "How long a region may go without a heartbeat before it is suspect.",
+                valueName: "duration"
+            )
+        )
         var suspectAfter: DurationArgument?
         @Option(
             help: ArgumentHelp(
-                "The regions that may be promoted, best tier first: commas inside a tier, semicolons between tiers; "
-                    + "'none' allows every region.",
+                "The regions that may be promoted, preferred tier first. Separate regions with commas and tiers with "
+                    + "semicolons. 'none' allows every region.",
                 valueName: "a,b;c"
             ),
             transform: { $0 == "none" ? [] : try tiersArgument($0) }
         )
         var tiers: [[RegionID]]?
         @Option(
-            help: "The region of the service that opens the store.",
+            help: "The region in which the service that owns the store runs.",
             completion: .regions,
             transform: regionArgument
         )
         var local: RegionID?
-        @Option(help: "The number of events that the history keeps; 0: none.")
+        @Option(help: "The number of events to keep in the history; 0 disables it.")
         var historyCapacity: Int?
         @OptionGroup var epoch: EpochOption
         @OptionGroup var format: FormatOption

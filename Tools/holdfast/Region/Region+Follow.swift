@@ -8,12 +8,16 @@ extension Region {
     struct Follow: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "follow",
-            abstract: "Print the acting primary now and after each change, and let a command follow it.",
+            abstract: "Watch the acting primary, and optionally run a command whenever it changes.",
             discussion: """
-                The command has HOLDFAST_PRIMARY and HOLDFAST_EPOCH in its environment. If it fails, or takes more than a \
-                minute, it runs again after a second, always for the newest lead. This only reads the store, and goes on \
-                while its service restarts. Standard error says when the service has stopped or a replica has lost its log, \
-                since the last lead can then be outdated. Processes that the command starts in the background keep running.
+                Prints the acting primary and its epoch at the start and after each change. The --exec command runs \
+                each time, with HOLDFAST_PRIMARY and HOLDFAST_EPOCH in its environment. If it fails or takes more than \
+                a minute, it is retried after a second, always with the latest primary. Processes that it starts in \
+                the background keep running.
+
+                'region follow' only reads the store, and keeps running while the store's service restarts. If the \
+                service stops, or a replica loses contact with its log, a warning on standard error says that the last \
+                reported primary may be stale.
 
                 Example:
                   holdfast region follow ./store \\
@@ -22,9 +26,14 @@ extension Region {
         )
 
         @OptionGroup var path: StorePath
-        @Option(help: ArgumentHelp("A shell command to run for each lead.", valueName: "command"))
+        @Option(
+            help: ArgumentHelp(
+                "A shell command to run at the start and after each change of primary.",
+                valueName: "command"
+            )
+        )
         var exec: String?
-        @Option(help: "End after this number of leads.")
+        @Option(help: "Exit after reporting this many primaries, including the initial one.")
         var limit: Int?
         @Option(help: .hidden)
         var count: Int?
@@ -57,18 +66,22 @@ extension Region {
             }
         }
 
-        /// The lead in the store's files.
+        /// Reads the primary and its epoch from the store's files.
         private static func lead(in reader: StoreReader) throws -> Lead {
             Lead(try FailoverMachine(restoring: try reader.state().machine))
         }
 
-        /// The lead after a change or after some time; the same one while the store cannot be read.
+        /// Returns the current primary, long-polling the service for a change if `waits` is true.
+        ///
+        /// Without a service, this polls the store's files instead, and returns `lead` if they cannot be read. If
+        /// `waits` is false, the `--exec` command has just failed, so this first sleeps for the retry delay.
         private func next(after lead: Lead, waits: Bool, _ service: inout ServiceState) -> Lead {
             if !waits { System.sleep(milliseconds: 1000) }
             var reason = "No service has the store open."
             do throws(HoldfastError) {
                 if let client = try StoreLocation(path.given).connect(within: Self.answerMilliseconds) {
-                    // A replica answers 'lead' from its own state, even if it is cut off from the log.
+                    // A replica serves a 'lead' request from its local state, even if it is cut off from the log. Send
+                    // a read barrier ('look') first, which fails in that case.
                     if client.isReplica { _ = try client.ask(ControlMessage("look"), within: Self.answerMilliseconds) }
                     service.answers()
                     let request = ControlMessage(
@@ -79,7 +92,7 @@ extension Region {
                 }
             } catch {
                 let hasEnded = error.code == .closed || error.code == .outcomeUnknown
-                reason = hasEnded ? "The service has stopped, or does not answer." : error.message
+                reason = hasEnded ? "The service has stopped or is not responding." : error.message
             }
             service.isAway(reason, lead)
             if waits { System.sleep(milliseconds: 250) }
@@ -88,7 +101,7 @@ extension Region {
 
         private static let answerMilliseconds: Int64 = 5000
 
-        /// Runs the command; false if it has failed.
+        /// Runs the `--exec` command, if there is one; returns false if it fails or times out.
         private func follow(_ lead: Lead) async -> Bool {
             guard let exec else { return true }
             let added = ["HOLDFAST_PRIMARY": lead.region.rawValue, "HOLDFAST_EPOCH": "\(lead.epoch)"]
@@ -114,14 +127,15 @@ extension Region {
                 reason = "\(error)"
             }
             errorOutput(
-                "holdfast: The command has failed for '\(lead.region)' in epoch \(lead.epoch), and runs again: \(printable(reason))"
+                "holdfast: The command failed for '\(lead.region)' in epoch \(lead.epoch), and will be retried: "
+                    + "\(printable(reason))"
             )
             return false
         }
     }
 }
 
-/// Reports on standard error when the service that `region follow` asks goes away, and when it is back.
+/// Reports on standard error when the service that `region follow` polls becomes unavailable, and when it returns.
 private struct ServiceState {
     /// Whether there should be a service; a standalone store can also be used without one.
     var isExpected: Bool
@@ -130,14 +144,14 @@ private struct ServiceState {
     init(isExpected: Bool) { self.isExpected = isExpected }
 
     mutating func answers() {
-        if isStale { report("The service answers again, and the lead is current.", isStale: false) }
+        if isStale { report("The service is responding again, and the reported primary is current.", isStale: false) }
         isExpected = true
     }
 
     mutating func isAway(_ reason: String, _ lead: Lead) {
         guard isExpected, !isStale else { return }
         let last = "'\(lead.region)' in epoch \(lead.epoch)"
-        report("\(reason) The last lead, \(last), may be stale until the service is back.", isStale: true)
+        report("\(reason) The last known primary, \(last), may be stale until the service is back.", isStale: true)
     }
 
     private mutating func report(_ text: String, isStale: Bool) {

@@ -5,7 +5,7 @@ extension Region {
     struct Heartbeat: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "heartbeat",
-            abstract: "Record a heartbeat of a region.",
+            abstract: "Record a heartbeat from a region.",
             discussion: """
                 Example:
                   holdfast region heartbeat ./store --region us-east-1

@@ -6,10 +6,11 @@ extension Region {
     struct LeaseTime: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "lease",
-            abstract: "Show or set the length of the leases that keep two regions from writing at once.",
+            abstract: "Show or set the duration of the leases that prevent two primaries from writing at once.",
             discussion: """
-                Turn leases on once every writer uses a LeadKeeper. Each change of the acting primary then waits for the \
-                longest lease of the epoch, and a quarter more. Holdfast 0.1.0 cannot open a store with leases.
+                Enable leases only after every writer uses a LeadKeeper. Each change of the acting primary then waits \
+                for the longest lease of the current epoch, plus a safety margin of 25 %. Holdfast 0.1.0 cannot open a \
+                store that uses leases.
 
                 Examples:
                   holdfast region lease ./store 1s
@@ -18,7 +19,7 @@ extension Region {
         )
 
         @OptionGroup var argument: StoreArgument
-        @Argument(help: ArgumentHelp("The new length, or none.", valueName: "duration"))
+        @Argument(help: ArgumentHelp("The new lease duration, or 'none' to disable leases.", valueName: "duration"))
         var length: Limit<DurationArgument>?
         @OptionGroup var format: FormatOption
 
@@ -31,7 +32,7 @@ extension Region {
             let (lease, wait) = (machine.configuration.leaseMilliseconds, machine.leases.waitMilliseconds)
             try format.forObject.print([
                 Field("leaseMs", lease, as: "lease", lease.map(durationText) ?? "none"),
-                Field("waitMs", wait, as: "a change of the lead waits", durationText(wait)),
+                Field("waitMs", wait, as: "a change of primary waits", durationText(wait)),
                 Field("closing", machine.leases.closing?.number, machine.closingText ?? "none"),
             ])
         }
@@ -39,11 +40,12 @@ extension Region {
 }
 
 extension FailoverMachine.Snapshot {
-    /// A line about the change of the acting primary that is under way; nil if there is none.
+    /// A line that describes the pending failover or switchover; nil if there is none.
     var closingText: String? {
         leases.closing.map { closing in
-            let change = (closing.isHandover ? "handover" : "failover") + (closing.successor.map { " to \($0)" } ?? "")
-            return "Closing \(closing.number): a \(change) is under way, and no region gets a lease."
+            let change =
+                (closing.isHandover ? "switchover" : "failover") + (closing.successor.map { " to \($0)" } ?? "")
+            return "A \(change) is pending (closing \(closing.number)). No lease is granted until it ends."
         }
     }
 }

@@ -9,12 +9,15 @@ extension Region {
             commandName: "limits",
             abstract: "Show or set the limits of the queues.",
             discussion: """
-                Without options, this shows the limits and their use, even while another process has the store open. \
-                With options, it sets the given limits and keeps the others; 'none' removes a limit. If a queue with \
-                'dropOldest' then has too much, only the plan is printed. With --yes, the limits are set and the oldest \
-                entries dropped at once, which also makes room on a full disk.
+                Without options, this shows the limits and the current usage, even while another process has the store \
+                open. With options, it sets the given limits and keeps the others; 'none' removes a limit.
 
-                Sizes count bytes as stored: 4096, 64MiB, 10GB. Durations: 250ms, 30s, 5min, 2h, 7d.
+                If the new limits would drop entries from a queue whose overflow policy is 'dropOldest', the command \
+                only prints a plan. Add --yes to set the limits and drop the oldest entries immediately, which also \
+                frees space in a store on a full disk.
+
+                Sizes refer to the bytes as stored, and are written like 4096, 64MiB or 10GB. Durations are written \
+                like 250ms, 30s, 5min, 2h or 7d.
 
                 Examples:
                   holdfast region limits ./store
@@ -25,27 +28,27 @@ extension Region {
 
         @OptionGroup var argument: StoreArgument
         @OptionGroup private var named: RegionOption
-        @Option(help: ArgumentHelp("The most entries, or none.", valueName: "n"))
+        @Option(help: ArgumentHelp("The maximum number of entries in the queue, or none.", valueName: "n"))
         var entries: Limit<Count>?
-        @Option(help: ArgumentHelp("The most bytes, or none.", valueName: "size"))
+        @Option(help: ArgumentHelp("The maximum size of the queue, or none.", valueName: "size"))
         var bytes: Limit<ByteCount>?
-        @Option(help: ArgumentHelp("The longest time that an entry may wait, or none.", valueName: "duration"))
+        @Option(help: ArgumentHelp("The maximum age of a queued entry, or none.", valueName: "duration"))
         var age: Limit<DurationArgument>?
-        @Option(help: "What an append does that would exceed a limit: reject or dropOldest.")
+        @Option(help: "What happens when an append would exceed a limit: reject or dropOldest.")
         var overflow: OverflowArgument?
         @Option(
             help: ArgumentHelp(
-                "The percentage of the total limits reserved for the region, 0 to 100. none: an equal part of half of "
-                    + "the unreserved rest.",
+                "The percentage of the total limits that is reserved for the region, 0 to 100. Regions with 'none' "
+                    + "split half of the unreserved capacity equally.",
                 valueName: "percent"
             )
         )
         var share: Limit<Count>?
         @Flag(help: "Remove all other limits of the region.")
         var none = false
-        @Option(help: ArgumentHelp("The most entries in all queues together, or none.", valueName: "n"))
+        @Option(help: ArgumentHelp("The maximum number of entries across all queues, or none.", valueName: "n"))
         var totalEntries: Limit<Count>?
-        @Option(help: ArgumentHelp("The most bytes in all queues together, or none.", valueName: "size"))
+        @Option(help: ArgumentHelp("The maximum combined size of all queues, or none.", valueName: "size"))
         var totalBytes: Limit<ByteCount>?
         @Flag(help: "Apply the change even if it drops entries.")
         var yes = false
@@ -59,7 +62,9 @@ extension Region {
         private var setsTotal: Bool { totalEntries != nil || totalBytes != nil }
 
         func validate() throws {
-            if setsRegion, region == nil { throw ValidationError("Name the region whose limits to set.") }
+            if setsRegion, region == nil {
+                throw ValidationError("Use --region to name the region whose limits to set.")
+            }
             if let percent = share?.most?.value, percent > 100 {
                 throw ValidationError("--share must be 0 to 100 per cent of the total.")
             }
@@ -75,7 +80,9 @@ extension Region {
 
         // MARK: Setting
 
-        /// Sets the limits and drops what is over them, or prints the entries that this would drop.
+        /// Sets the limits and drops the entries that exceed them.
+        ///
+        /// If entries would be dropped and `--yes` is missing, this only prints the plan and returns false.
         private func set(_ store: StoreAccess) async throws -> Bool {
             let queues = try await store.statistics()
             var wanted: [RegionID: QueueLimits] = [:]
@@ -87,7 +94,7 @@ extension Region {
             }
             let total = changed(try await store.totalLimits())
             let before = try await store.dropEstimates(now: store.now)
-            // In other regions, leave out entries that the present limits would drop as well.
+            // For other regions, ignore entries that the current limits would drop anyway.
             let drops = try await store.dropEstimates(of: wanted, total: total, now: store.now).filter {
                 region,
                 estimate in
@@ -104,7 +111,7 @@ extension Region {
             // Set the region's limits first, because they can be refused.
             for (region, limits) in wanted { try await store.execute(.setLimits(region, limits)) }
             if setsTotal { try await store.execute(.setTotalLimits(total)) }
-            // The queue with most to drop comes first: the others may then fit into the total.
+            // Start with the queue that has the most to drop, since the others may then fit within the total limits.
             for (region, _) in drops.sorted(by: { $0.value.entries > $1.value.entries }) {
                 try await store.execute(.dropExcess(region))
             }
@@ -112,7 +119,7 @@ extension Region {
             return true
         }
 
-        /// Says that 'dropOldest' has no effect on a queue without limits.
+        /// Warns that 'dropOldest' has no effect on a queue without limits.
         private func tellUnlimited(_ wanted: [RegionID: QueueLimits], _ total: TotalLimits) {
             guard overflow?.policy == .dropOldest, total == .unlimited, HoldfastTool.takesText else { return }
             for (region, limits) in wanted {
@@ -163,7 +170,8 @@ extension Region {
 extension Format {
     /// Prints the entries that a change would drop, and the command that applies it.
     ///
-    /// `plan`: A short description of the change. `fields`: The JSON members before `drops`.
+    /// `plan`: A short description of the change.
+    /// `fields`: The JSON fields that precede `drops`.
     func printPlan(_ plan: String, _ fields: [Field], dropping drops: [RegionID: DropEstimate]) throws {
         var (rows, lines): ([JSON], [Field]) = ([], [])
         for (region, estimate) in drops.sorted(by: { $0.key < $1.key }) {
@@ -208,5 +216,5 @@ extension TotalLimits {
     }
 }
 
-/// The used share of a limit.
+/// The field for the fraction of a limit that is in use.
 private func useField(_ use: Double?) -> Field { Field("use", use, use.map { "\(decimal($0 * 100)) %" }) }

@@ -8,9 +8,9 @@ extension Region {
             commandName: "pause",
             abstract: "Pause the replay to a region; appends continue.",
             discussion: """
-                With --for or --until, 'replay' and every ReplayService end the pause at that time, even after a \
-                restart. Otherwise only 'region resume' ends it. If the region is already paused, it gets the new \
-                reason and the new end.
+                With --for or --until, the pause expires: 'holdfast replay' or a ReplayService resumes the replay at \
+                that time, even after a restart. Otherwise the pause lasts until you run 'region resume'. Pausing a \
+                region that is already paused replaces the reason and the expiry time.
 
                 Examples:
                   holdfast region pause ./store --region eu --reason 'db is moved' --for 1h
@@ -50,7 +50,7 @@ extension Region {
             }
         }
 
-        /// The end of the pause in the store's time, which is `now`; nil for a pause without an end.
+        /// Converts the end of the pause to the store's clock, which reads `now`; nil for an indefinite pause.
         private func end(_ now: Timestamp) throws -> Timestamp? {
             if let length { return now.advanced(by: Int64(clamping: length.milliseconds)) }
             // A time on the command line is in the machine's wall-clock time.

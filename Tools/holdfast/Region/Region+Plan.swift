@@ -6,10 +6,10 @@ extension Region {
     struct Plan: ParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "plan",
-            abstract: "Show which region would lead after a failover, and what each region lacks.",
+            abstract: "Show which region a failover would promote, and how far each region is behind.",
             discussion: """
-                The regions are in the order of choice, and the last line is the command that carries out the plan. Nothing \
-                is changed. This also works while a process has the store open.
+                The regions are listed in order of preference, and the last line is the command that performs the \
+                failover. 'region plan' changes nothing, and also works while another process has the store open.
 
                 Example:
                   holdfast region plan ./store
@@ -36,13 +36,15 @@ extension Region {
                 try printer.row(region.fields(choice: region.obstacle == nil ? "\(choice)" : "-"))
             }
             let reasons = plan.regions.compactMap(\.obstacle?.message)
-            try printer.end(empty: "", notes: reasons + [next ?? "No region can lead."])
+            try printer.end(empty: "", notes: reasons + [next ?? "No region can be promoted."])
         }
     }
 }
 
 extension FailoverPlan {
-    /// The command that carries out the plan, or the one that lets a silent region lead; nil if no region can lead.
+    /// The command that performs the failover, or else the heartbeat that would make a silent region eligible.
+    ///
+    /// It is nil if no region can be promoted.
     func next(_ store: String) -> String? {
         let store = shellQuoted(store)
         if successor != nil { return "holdfast region fail \(store) --region \(actingPrimary) --if-epoch \(epoch)" }

@@ -13,9 +13,9 @@ extension Region {
         )
 
         @OptionGroup var target: Target
-        @Option(help: "The most outstanding writes that the region may have.")
+        @Option(help: "The maximum number of writes that may still be queued for the region.")
         var maximumPending: UInt64 = 0
-        @Flag(help: "Readmit in any state and with any number of outstanding writes; not for the acting primary.")
+        @Flag(help: "Ignore the region's state and backlog. The acting primary can never be readmitted.")
         var force = false
         @OptionGroup var epoch: EpochOption
 

@@ -8,9 +8,9 @@ extension Region {
             commandName: "remove",
             abstract: "Remove a region and its queue.",
             discussion: """
-                If the region has queued writes or dead letters, this prints a plan, and discards them only with --yes. \
-                'holdfast lost' lists their positions afterwards. The acting primary and the local region cannot be \
-                removed: first use 'region switchover', or 'region failover --local'.
+                If the region has queued writes or dead letters, this only prints a plan. Add --yes to discard them; \
+                'holdfast lost' lists their positions afterwards. To remove the acting primary, first replace it with \
+                'region switchover'. To remove the local region, first choose another with 'region failover --local'.
 
                 Example:
                   holdfast region remove ./store --region sa-east-1

@@ -13,14 +13,15 @@ extension Region {
     struct Replay: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "replay",
-            abstract: "Show or set how a region's queue is sent.",
+            abstract: "Show or set the replay settings of a region.",
             discussion: """
                 Without options, this shows the settings, even while another process has the store open. With options, \
-                it sets the given ones and keeps the others; 'none' removes a limit. The settings are stored in the \
-                store, and apply to 'replay' and every service that sends from it.
+                it changes the given settings and keeps the others; 'none' removes a limit. The settings are saved in \
+                the store, and apply to 'holdfast replay' and to every service that delivers from it.
 
-                If the region refuses an entry --attempts-max times, --exhausted decides: halt pauses the replay, park \
-                makes the entry a dead letter, and parkKey does so with the entry and every later write of its key.
+                Once the region has refused an entry --attempts-max times, the --exhausted policy applies: 'halt' \
+                pauses the replay, 'park' makes the entry a dead letter, and 'parkKey' also makes dead letters of all \
+                later writes with the same key.
 
                 Examples:
                   holdfast region replay ./store --region eu-west-1
@@ -34,31 +35,32 @@ extension Region {
         @OptionGroup private var named: RequiredRegion
         @Option(
             help: ArgumentHelp(
-                "The most entries in a batch. At 256, the default, batches over HTTP grow while there is a backlog.",
+                "The maximum number of entries in a batch. With the default of 256, HTTP batches grow beyond that "
+                    + "while there is a backlog.",
                 valueName: "n"
             )
         )
         var batchEntries: Count?
-        @Option(help: ArgumentHelp("The most bytes in a batch.", valueName: "size"))
+        @Option(help: ArgumentHelp("The maximum size of a batch.", valueName: "size"))
         var batchBytes: ByteCount?
-        @Option(help: ArgumentHelp("The most entries a second, or none.", valueName: "n"))
+        @Option(help: ArgumentHelp("The rate limit in entries per second, or none.", valueName: "n"))
         var rate: Limit<Count>?
-        @Option(help: ArgumentHelp("The most bytes a second, or none.", valueName: "size"))
+        @Option(help: ArgumentHelp("The rate limit in bytes per second, or none.", valueName: "size"))
         var bytesRate: Limit<ByteCount>?
-        @Option(help: ArgumentHelp("The longest time for sending a batch.", valueName: "duration"))
+        @Option(help: ArgumentHelp("The timeout for sending one batch.", valueName: "duration"))
         var timeout: DurationArgument?
-        @Option(help: ArgumentHelp("The most attempts for an entry that the region refuses, or none.", valueName: "n"))
+        @Option(help: ArgumentHelp("The maximum number of attempts for a refused entry, or none.", valueName: "n"))
         var attemptsMax: Limit<Count>?
         @Option(help: "What happens after the last attempt: halt, park or parkKey.")
         var exhausted: ExhaustionArgument?
         @Option(
             help: ArgumentHelp(
-                "The longest wait after the first failure; it doubles with each further one.",
+                "The maximum retry delay after the first failure; it doubles with each further failure.",
                 valueName: "duration"
             )
         )
         var backoffBase: DurationArgument?
-        @Option(help: ArgumentHelp("The longest wait after any failure.", valueName: "duration"))
+        @Option(help: ArgumentHelp("The upper limit of the retry delay.", valueName: "duration"))
         var backoffMax: DurationArgument?
         @OptionGroup var format: FormatOption
 
@@ -119,7 +121,7 @@ extension Region {
             try format.forObject.print(settings.fields(region))
         }
 
-        /// The current settings; where they are damaged, reports that and returns the defaults.
+        /// Reads the current settings; if they are damaged, prints a warning and returns the defaults.
         private func present(
             of region: RegionID,
             _ store: StoreAccess

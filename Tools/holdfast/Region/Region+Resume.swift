@@ -5,7 +5,7 @@ extension Region {
     struct Resume: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "resume",
-            abstract: "End the pause of the replay to a region.",
+            abstract: "Resume the paused replay to a region.",
             discussion: """
                 Example:
                   holdfast region resume ./store --region eu-west-1

@@ -5,10 +5,10 @@ extension Region {
     struct Status: ParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "status",
-            abstract: "Show each region's role, state, silence and queue.",
+            abstract: "Show each region's role, health and backlog.",
             discussion: """
-                The silence is that at the last commit of the process that has the store open. Time while the store is \
-                closed does not count.
+                The 'silence' column is the time since the region's last heartbeat, as of the store's last commit. It \
+                does not grow while the store is closed.
 
                 Examples:
                   holdfast region status ./store

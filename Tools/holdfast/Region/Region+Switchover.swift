@@ -7,14 +7,16 @@ extension Region {
     struct Switchover: AsyncParsableCommand, Interruptible {
         static let configuration = CommandConfiguration(
             commandName: "switchover",
-            abstract: "Move the lead to a live region, without losing a write.",
+            abstract: "Make a live region the primary without losing writes.",
             discussion: """
-                While a service sends the region's queue, this works under load. It waits until the region is less than a \
-                second behind, stops the writers, waits for the last writes, and moves the lead. Otherwise the queue must \
-                be empty.
+                If a service is delivering the target region's queue, the switchover works under load: it waits until \
+                the replication lag is below one second, stops the writers, waits for the remaining writes to be \
+                delivered, and then promotes the region. If no service is delivering it, the queue must already be \
+                empty.
 
-                With leases, the old primary must confirm that its writes are in the queues, and dead letters prevent the \
-                move. Without leases, the output has their number, and the commands to retry or drop them.
+                If leases are enabled, the old primary must confirm that all its writes have been queued, and dead \
+                letters block the switchover. Without leases, the output reports the number of dead letters, and the \
+                commands to retry or drop them.
 
                 Example:
                   holdfast region switchover ./store --region eu-west-1
@@ -24,7 +26,7 @@ extension Region {
         @OptionGroup var target: Target
         @Option(
             help: ArgumentHelp(
-                "How long writers may wait after the leases have ended (default 5s).",
+                "How long writers may stay blocked after the leases have expired (default 5s).",
                 valueName: "duration"
             )
         )

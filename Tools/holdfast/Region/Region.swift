@@ -7,7 +7,7 @@ struct Region: ParsableCommand {
         commandName: "region",
         abstract: "Show and change the regions' roles and states.",
         discussion: """
-            Example, after the primary has died:
+            Example, to replace a primary that has failed:
               holdfast region plan ./store
               holdfast region fail ./store --region us-east-1 --if-epoch 1
             """,
@@ -34,7 +34,7 @@ struct Region: ParsableCommand {
             var more: [Field] = []
             let (events, status) = try await argument.withStore { store in
                 let events = try await body(store, &more)
-                // The change is made, so report it even if the store cannot be read now.
+                // The change has been committed, so report it even if the store cannot be read now.
                 return (events, try? await store.state().machine.regions.first { $0.region == region })
             }
             var fields = [Field("region", region)]
@@ -43,7 +43,7 @@ struct Region: ParsableCommand {
             try format.forObject.print(fields + [Field("events", events, names)] + more)
         }
 
-        /// Runs one command, and prints the same.
+        /// Runs a single command, and prints its events and the region's new state.
         func change(_ command: FailoverCommand) async throws {
             try await change { store, _ in try await store.execute(command).events }
         }

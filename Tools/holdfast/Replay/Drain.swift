@@ -9,19 +9,21 @@ struct Drain: AsyncParsableCommand {
         commandName: "drain",
         abstract: "Print the entries of a queue as JSON lines, and remove them from the queue.",
         discussion: """
-            An entry is removed only after its output is safe: synced to the file's disk, or read from the pipe by a \
-            process that reads to the end. Entries that could not be printed stay queued. After a crash, a full disk \
-            or a closed pipe, some entries may be both in the output and in the queue. The next drain prints them \
-            again, with the same positions (at-least-once delivery). No other process can take entries meanwhile. A service \
-            that has the store open finishes the batch that it is sending, and sends no more until the command ends.
+            An entry is removed only after it has been written safely: synced to disk if the output is a file, or \
+            consumed by the reader if it is a pipe. Entries that could not be written stay queued. Delivery is at \
+            least once: after a crash, a full disk or a closed pipe, some entries may be both in the output and in the \
+            queue, and the next drain prints them again with the same positions.
 
-            Entries are removed in steps of about 16 MiB. If the command ends early, it reports which entries have \
-            left the queue. If the reader closes the pipe, the current step stays queued, so do not pipe into 'head'; \
-            use --limit. A terminal or /dev/null cannot keep the entries, so such an output needs --yes. A program that \
-            has read entries from the pipe has the only copy: a file is the safest output.
+            The command has exclusive use of the queue. If a service has the store open, it finishes the batch that it \
+            is sending, and sends no more to this region until the command exits.
 
-            SIGINT, SIGTERM and SIGHUP end the command after the current step. If the output is not being read, a \
-            second signal, at least 0.2 s later, ends the command at once, and the step stays queued.
+            Entries are removed in steps of about 16 MiB. If the command stops early, it reports which entries have \
+            been removed. If the reader closes the pipe, the current step stays queued, so use --limit instead of \
+            piping into 'head'. A file is the safest output, because a program that reads from a pipe holds the only \
+            copy of the entries. Draining to a terminal or to /dev/null discards them, and therefore requires --yes.
+
+            SIGINT, SIGTERM and SIGHUP stop the command after the current step. If the output is blocked, a second \
+            signal, at least 0.2 s later, stops it immediately, and the current step stays queued.
 
             Example:
               holdfast drain ./store --region eu-west-1 --limit 100 > out.jsonl
@@ -31,7 +33,7 @@ struct Drain: AsyncParsableCommand {
     @OptionGroup var argument: StoreArgument
     @Option(help: "The region whose queue to drain.", completion: .regions, transform: regionArgument)
     var region: RegionID
-    @Option(help: "The most entries to remove; default: all.")
+    @Option(help: "The maximum number of entries to remove (default: all).")
     var limit: UInt64?
     @Option(help: .hidden)
     var max: UInt64?
@@ -55,7 +57,7 @@ struct Drain: AsyncParsableCommand {
         guard yes || !File.standardOutput.isCharacterDevice else {
             throw Failure(
                 .usage,
-                "The output is a terminal or another device, so the entries would be gone for good. Nothing was removed. "
+                "The output is a terminal or another device, so the entries would be lost. Nothing was removed. "
                     + "Write them to a file, read them with 'holdfast records', or add --yes to discard them.",
                 next: Advice.typed() + " > \(region).jsonl"
             )
@@ -86,8 +88,9 @@ struct Drain: AsyncParsableCommand {
         try signals.check()
     }
 
-    /// Prints a step, and removes its entries from the queue; if only some could be printed safely, removes those and
-    /// throws.
+    /// Prints the entries of one step, and removes them from the queue.
+    ///
+    /// If only some of them could be written safely, this removes those and then throws.
     private func take(
         _ step: inout ReplayStore.Head,
         _ store: StoreAccess,
@@ -152,7 +155,7 @@ struct Drain: AsyncParsableCommand {
         return lost
     }
 
-    /// Adds to the error which entries have left the queue, and which have not.
+    /// Extends the error with a report of which entries have been removed and which are still queued.
     ///
     /// `isKnown`: Whether it is certain that the entries of the failed step are still queued.
     private func telling(_ error: any Error, _ account: DrainAccount, isKnown: Bool = true) -> any Error {
@@ -179,11 +182,11 @@ struct Drain: AsyncParsableCommand {
 }
 
 extension HoldfastError {
-    /// Whether the change may have been applied or not, since the disk or the service has failed.
+    /// Whether the outcome of the change is unknown, because the disk or the service failed.
     fileprivate var isInDoubt: Bool { code == .ioFailed || code == .poisoned || code == .outcomeUnknown }
 }
 
-/// The state of a queue that is being drained.
+/// The progress of a drain, which is reported if it fails or is interrupted.
 struct DrainAccount: Sendable {
     /// The number of entries that were printed and removed from the queue.
     var entries: UInt64 = 0

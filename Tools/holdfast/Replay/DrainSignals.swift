@@ -4,9 +4,10 @@ import TextFormats
 
 /// Signal handling for `drain`, which must report the entries that have left the queue.
 ///
-/// Before the first entry is printed, a signal ends the process at once. After that, the first signal ends the drain
-/// once the printed entries have left the queue. A second signal ends the process even if the output is not being read;
-/// the entries that were being printed then stay queued.
+/// Before the first entry is printed, a signal ends the process immediately. After that, the first signal stops the
+/// drain once the printed entries have been removed. A second signal ends the process even if the output is blocked,
+/// and the entries that were being printed stay queued. If a removal is in progress, the second signal is deferred
+/// until it finishes, so that the report is accurate.
 final class DrainSignals: Sendable {
     private struct State {
         var first: CInt?

@@ -10,56 +10,61 @@ struct Replay: AsyncParsableCommand {
         commandName: "replay",
         abstract: "Send a queue to its region in batches, in order and at least once.",
         discussion: """
-            With --post, each batch is sent by HTTP POST as JSON lines, in the format of 'drain'. The status decides:
+            With --post, each batch is sent by HTTP POST as JSON lines, in the format of 'drain'. The response status \
+            determines what happens next:
 
-              2xx          delivered: the entries leave the queue
-              no response  the region cannot be reached: the batch is sent again
+              2xx          delivered: the entries are removed from the queue
+              no response  the region is unreachable: the batch is retried
               408, 421, 425, 429, 499, 502-504, 507, 509, 520-530, 598, 599
-                           the same, after the time in Retry-After (at most 5 minutes)
+                           unavailable: retried after Retry-After (at most 5 minutes)
               401-407, 410, 411, 414, 415, 417, 426, 431, 494-497, 501, 505, 511
-                           the same: credentials, a proxy, the path or headers are wrong
-              3xx          the region has moved: the replay ends with exit code 1 and
-                           names the new address, to which nothing is sent
-              any other    refused: an attempt (see region replay --attempts-max)
+                           wrong credentials, proxy, path or headers: also retried
+              3xx          the region has moved: the replay exits with code 1 and reports
+                           the new address, but does not follow the redirect
+              any other    refused: counts towards 'region replay --attempts-max'
 
-            Headers, for example with a token or another Content-Type, come from a file (--headers) or from the \
-            variable HOLDFAST_HEADERS, in the same format. While the region is away, it gets empty batches; when it \
-            answers, the writes follow at once. --authority, --certificate and --key set up TLS. All files are read \
-            again for each batch.
+            Additional headers, such as a token or another Content-Type, come from a file (--headers) or from the \
+            environment variable HOLDFAST_HEADERS, which has the same format. --authority, --certificate and --key \
+            configure TLS. All these files are read again for each batch. An unreachable region is probed with empty \
+            batches, and delivery resumes as soon as it responds.
 
-            With --exec, a command is started for each batch, with the same lines on its standard input. Its exit code \
-            decides:
+            With --exec, a command is started for each batch, and receives the same JSON lines on its standard input. \
+            Its exit code determines what happens next:
 
-              0            delivered: the entries leave the queue
+              0            delivered: the entries are removed from the queue
               75, 126, 127, 255, or a signal
-                           the region cannot be reached (ssh uses 255 for that)
+                           the region is unreachable (ssh uses 255): the batch is retried
               any other    refused; the last line on standard error is the reason
 
-            A shell's exit code above 128 for a signal counts as a signal. --unreachable-exit adds more codes. The \
-            command must read its input to the end: reading only a part and ending with 0 counts as a failure. \
-            Buffered input counts as read. The command's environment has HOLDFAST_REGION, HOLDFAST_FIRST, \
-            HOLDFAST_THROUGH (positions), HOLDFAST_ATTEMPT and HOLDFAST_EPOCH. Its input is complete even if this \
-            process ends. It inherits the standard output of 'holdfast'.
+            An exit code above 128, with which a shell reports a signal, counts as a signal. --unreachable-exit adds \
+            further codes that mean 'unreachable'. The command must read all of its input: if it reads only a part and \
+            exits with 0, the send has failed. Input that the command has buffered counts as read. The command always \
+            receives the whole batch, even if 'holdfast' exits first. It inherits the standard output of 'holdfast', \
+            and its environment contains HOLDFAST_REGION, HOLDFAST_FIRST and HOLDFAST_THROUGH (the first and last \
+            position of the batch), HOLDFAST_ATTEMPT and HOLDFAST_EPOCH.
 
-            A send that takes longer than 'region replay --timeout' is cancelled (a command is killed with its \
-            children) and tried again. A batch is also sent again if its response was lost, so the receiver must \
-            detect duplicates by origin, incarnation and sequence. The first failed send is reported at once, later \
-            ones less and less often; --verbose reports all. If a region refuses four different writes in a row, the \
-            region is assumed to be faulty, and the replay is paused.
+            A send that exceeds 'region replay --timeout' is cancelled and retried; an --exec command is killed \
+            together with its children. A batch is also sent again if its response was lost, so the receiver must \
+            deduplicate by origin, incarnation and sequence. The first failed send is reported immediately, and later \
+            ones at growing intervals; --verbose reports all of them. If a region refuses four different writes in a \
+            row, it is assumed to be faulty, and the replay is paused.
 
-            The command runs until it is interrupted, and waits while the replay is paused. The first interrupt gives \
-            the current send five more seconds. A second one, at least 0.2 s later, cancels the send at once. The \
-            entries of a cancelled send stay queued. The command also ends if a send fails after the reader of its standard output has closed the pipe. \
-            Other processes can use the store while this one waits for the region, for the end of a pause, or for new \
-            writes. During continuous sending, they get access once a second. While a service has the store \
-            open, the command works through that service, unless the service sends to the region itself.
+            By default, 'holdfast replay' runs until it is interrupted, and waits while the replay is paused. The \
+            first interrupt gives the current send five more seconds to finish. A second one, at least 0.2 s later, \
+            cancels the send immediately, and its entries stay queued. The replay also stops if a send fails after the \
+            reader of standard output has closed the pipe.
 
-            For cron: --once ends the command when the queue is empty, and fails with exit code 1 if the replay is \
-            paused, and with 130 or 143 if a signal ends it earlier. --give-up-after fails with exit code 75 if the region cannot be reached (try later). Damaged \
-            entries are skipped, and the exit code is then 65. An error of the store is reported at once, and \
-            delivered entries are acknowledged when the store works again. A damaged store ends the replay with exit \
-            code 65. With --once, every other error of the store that lasts for a second also ends it, with exit code \
-            74 if the system refused a write.
+            Other processes can use the store while the replay waits for the region, for the end of a pause, or for \
+            new writes. During continuous delivery, the replay releases the store once a second. If a service has the \
+            store open, the replay works through that service, unless the service itself delivers to the region.
+
+            For cron jobs, --once exits when the queue is empty. The exit code is 1 if the replay is paused, and 130 \
+            or 143 if a signal stops it earlier. With --give-up-after, the exit code is 75 (retry later) if the region \
+            stays unreachable. Damaged entries are skipped, and the exit code is then 65.
+
+            Store errors are reported immediately, and delivered entries are acknowledged once the store has \
+            recovered. A damaged store stops the replay with exit code 65. With --once, any other store error that \
+            persists for a second also stops it, for example with exit code 74 after a failed write.
 
             Examples:
               holdfast replay ./store --region eu --once --give-up-after 10min \\
@@ -78,11 +83,11 @@ struct Replay: AsyncParsableCommand {
     @Option(help: "The region whose queue to send.", completion: .regions, transform: regionArgument)
     var region: RegionID
     @OptionGroup var transport: ReplayTransport
-    @Flag(help: "End when the queue is empty; fail if the replay is paused.")
+    @Flag(help: "Exit when the queue is empty; fail if the replay is paused.")
     var once = false
     @Option(
         help: ArgumentHelp(
-            "Fail with exit code 75 if no queued entry has left the queue for this long, not counting pauses. Must be "
+            "Fail with exit code 75 if the queue makes no progress for this long, not counting pauses. Must be "
                 + "longer than 'region replay --timeout'.",
             valueName: "duration"
         )
@@ -181,7 +186,7 @@ struct Replay: AsyncParsableCommand {
             let text = "Sending has stopped for region '\(region)': \(printable(reason))"
             return Failure(.other, code: "redirected", text)
         case .gaveUp(let milliseconds, let error):
-            let why = error.map { " The store: \(Failure($0.at(argument.store)).message)" } ?? ""
+            let why = error.map { " Store error: \(Failure($0.at(argument.store)).message)" } ?? ""
             let text = "No entry has left the queue of region '\(region)' for \(durationText(milliseconds)).\(why)"
             return Failure(.inUse, code: "gaveUp", text, next: "holdfast queues \(store)")
         case .storeFailed(let error):

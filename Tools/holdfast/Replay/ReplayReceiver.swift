@@ -37,7 +37,7 @@ final class ReplayReceiver: Sendable {
         var tally = Tally()
         var progress: Progress?
         var entries: UInt64 = 0
-        /// Whether the replay is ending; a command that is killed after that did not time out.
+        /// Whether the replay is shutting down, in which case a killed command is not reported as a timeout.
         var isEnding = false
         var isOutputClosed = false
         /// Why sending has stopped, if the region has moved to another address.
@@ -49,8 +49,11 @@ final class ReplayReceiver: Sendable {
         var failuresInRow: UInt64 = 0
         var toldNanoseconds: UInt64 = 0
 
-        /// Counts a failure; returns whether to print it, so that a region that is down for hours does not fill the
-        /// log.
+        /// Counts a failure, and returns whether to report it.
+        ///
+        /// Reports back off exponentially, so that a region that is down for hours does not flood the log. A failure is
+        /// reported if the total count is a power of two, or if the count of consecutive failures is a power of two and
+        /// the last report is at least a minute old.
         mutating func countFailure() -> Bool {
             failures += 1
             failuresInRow += 1
@@ -100,7 +103,7 @@ final class ReplayReceiver: Sendable {
 
     func endProgress() { state.withLock { $0.progress?.end() } }
 
-    /// Records that the replay is ending; a command that is killed after that did not time out.
+    /// Records that the replay is shutting down, so that a killed command is not reported as a timeout.
     func noteEnd() { state.withLock { $0.isEnding = true } }
 
     /// Sends a batch; returns when the region has received it.
@@ -172,14 +175,15 @@ final class ReplayReceiver: Sendable {
     /// Whether the region has a server that can be probed, and that can announce compression and pipelining.
     var isHTTP: Bool { transport.post != nil }
 
-    /// Returns once the region's server has answered.
+    /// Returns once the region's server has responded to a probe.
     func probe() async throws { try await sink()?.probe() }
 
-    /// Removes ended processes that commands have left behind.
+    /// Reaps the zombie processes that `--exec` commands have left behind.
     ///
-    /// Process 1 of a container becomes their parent. They stay in the process table until it waits for them.
+    /// When this process is PID 1 of a container, orphans are reparented to it, and stay in the process table until it
+    /// waits for them.
     func reapOrphans() {
-        // A command that is running is a child too, and `ShellCommand` waits for its end.
+        // Do not reap while a command runs: `ShellCommand` must be the one to collect its exit status.
         isCommanding.withLock { if !$0 { while waitpid(-1, nil, WNOHANG) > 0 {} } }
     }
 
@@ -262,12 +266,14 @@ final class ReplayReceiver: Sendable {
         let newline = UInt8(ascii: "\n")
         let (lines, all) = (input.prefix(read).count { $0 == newline }, input.count { $0 == newline })
         throw RegionUnavailable(
-            "the command ended with exit 0, but it had read only \(lines) of \(all) entries (\(read) of \(input.count) bytes): "
-                + "it has to read its standard input to the end"
+            "the command ended with exit 0, but it had read only \(lines) of \(all) entries "
+                + "(\(read) of \(input.count) bytes): it has to read its standard input to the end"
         )
     }
 
-    /// Decodes bytes as text, cut to `ShellCommand.lineMax` bytes because replaced characters can make it longer.
+    /// Decodes bytes as UTF-8, and truncates the result to `ShellCommand.lineMax` bytes.
+    ///
+    /// The replacement characters for invalid bytes can make the text longer than the input.
     private static func text(_ bytes: [UInt8]) -> String {
         var text = String(decoding: bytes, as: UTF8.self)
         while text.utf8.count > ShellCommand.lineMax { text.removeLast() }

@@ -1,7 +1,7 @@
 import Holdfast
 import Platform
 
-/// A running replay: the service that sends, and the tasks that decide when to stop.
+/// A running replay: the `ReplayService` that delivers the queue, and the tasks that decide when to stop it.
 final class ReplayRun: Sendable {
     enum End: Sendable {
         case empty
@@ -11,7 +11,7 @@ final class ReplayRun: Sendable {
         case cancelled
         /// The reader of standard output has closed it.
         case outputClosed
-        /// The region has another address, or none.
+        /// The region's server responded with a redirect, with or without a new address.
         case misdirected(String)
         /// No entry has left the queue for this many milliseconds; includes the store's error if there is one.
         case gaveUp(Int64, HoldfastError?)
@@ -38,9 +38,9 @@ final class ReplayRun: Sendable {
     ///
     /// Docker kills a container ten seconds after SIGTERM.
     static let graceMilliseconds: Int64 = 5000
-    /// How often the queue is read, in milliseconds.
+    /// The interval at which the queue is polled, in milliseconds.
     private static let lookEveryMilliseconds: Int64 = 250
-    /// The minimum time between two readings, because each batch changes the queue.
+    /// The minimum time between two polls; without it, every delivered batch would trigger one.
     private static let restMilliseconds: Int64 = 20
     /// With `--once`, how long an error of the store may last before the replay ends.
     private static let storeTroubleNanoseconds: UInt64 = 1_000_000_000
@@ -65,7 +65,7 @@ final class ReplayRun: Sendable {
     /// Runs the service until there is a reason to stop.
     func send(_ signals: Signals) async throws -> End {
         try await withThrowingTaskGroup(of: Event.self) { group in
-            // A send that is cancelled after this point did not time out.
+            // From here on, a cancelled send is due to the shutdown and must not be reported as a timeout.
             defer { receiver.noteEnd() }
             group.addTask { [service] in
                 try await service.run()
@@ -118,7 +118,7 @@ final class ReplayRun: Sendable {
             do throws(HoldfastError) {
                 queue = try turns.queueStatistics()
             } catch {
-                // This happens only where commits repeatedly interrupt the read.
+                // This happens only if concurrent commits repeatedly invalidate the lock-free read.
                 if error.code == .inUse { continue }
                 return .stop(.storeFailed(error))
             }

@@ -17,7 +17,7 @@ struct ReplaySummary: Sendable {
     let redelivered: UInt64
     private(set) var gone: [Gone] = []
 
-    /// The most ranges that the summary lists; all entries are counted.
+    /// The maximum number of ranges that the summary lists; the counts include all entries.
     private static let rangesNamed = 1000
 
     private func grown(_ counter: (QueueStatistics) -> UInt64) -> UInt64 {
@@ -65,7 +65,7 @@ struct ReplaySummary: Sendable {
         ])
     }
 
-    /// The summary as text, without the next commands.
+    /// The summary as text, without the suggested follow-up commands.
     var sentences: String {
         var text = "Region \(region) has received \(counted(received, "entry", "entries")) in "
         text += "\(counted(tally.received, "batch", "batches")); "
@@ -83,7 +83,7 @@ struct ReplaySummary: Sendable {
         ranges.isEmpty ? "" : " (positions \(positionsText(ranges.map(\.positions), most: 8)))"
     }
 
-    /// The summary as text, with the next commands.
+    /// The summary as text, with the suggested follow-up commands.
     func text(store: String) -> String {
         var text = "holdfast: \(sentences)"
         if dropped > 0 { text += "\n  holdfast lost \(shellQuoted(store)) --region \(region)" }

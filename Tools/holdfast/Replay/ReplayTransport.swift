@@ -19,7 +19,8 @@ struct ReplayTransport: ParsableArguments {
     var headers: String?
     @Option(
         help: ArgumentHelp(
-            "The PEM file of the authority that signed the certificate of --post (default: SSL_CERT_FILE, or the system's).",
+            "The PEM file of the certificate authority that verifies the server of --post (default: SSL_CERT_FILE, or "
+                + "the system's trust store).",
             valueName: "file"
         ),
         completion: .file()
@@ -31,7 +32,10 @@ struct ReplayTransport: ParsableArguments {
     )
     var certificate: String?
     @Option(
-        help: ArgumentHelp("The PEM file of that certificate's key (default: the same file).", valueName: "file"),
+        help: ArgumentHelp(
+            "The PEM file of the client's private key (default: the --certificate file).",
+            valueName: "file"
+        ),
         completion: .file()
     )
     var key: String?
@@ -39,8 +43,8 @@ struct ReplayTransport: ParsableArguments {
     var exec: String?
     @Option(
         help: ArgumentHelp(
-            "More exit codes of --exec that mean that the region cannot be reached, separated by commas; 'curl' stands "
-                + "for the codes of curl.",
+            "Additional exit codes of --exec that mean that the region is unreachable, separated by commas. 'curl' "
+                + "stands for curl's connection, timeout and TLS errors.",
             valueName: "codes"
         ),
         transform: exitCodes
@@ -103,7 +107,7 @@ private func postAddress(_ text: String) throws -> HTTPAddress {
     }
     guard address.url.user() == nil, address.url.password() == nil else {
         throw ValidationError(
-            "--post has a user or a password, which every process of this machine can read. Put a header such as "
+            "--post has a user or a password, which every process on this machine can read. Put a header such as "
                 + "'Authorization: Bearer TOKEN' into a file, and name it with --headers."
         )
     }
@@ -112,7 +116,7 @@ private func postAddress(_ text: String) throws -> HTTPAddress {
 
 private let example = "https://eu.example/writes"
 
-/// Parses exit codes; `curl` stands for all codes with which curl reports that it got no answer.
+/// Parses a list of exit codes; `curl` stands for all codes with which curl reports that it got no response.
 @Sendable private func exitCodes(_ text: String) throws -> Set<Int32> {
     var codes: Set<Int32> = []
     for word in text.split(separator: ",", omittingEmptySubsequences: false) {
@@ -127,8 +131,10 @@ private let example = "https://eu.example/writes"
     return codes
 }
 
-/// The codes of curl for a failed connection: names (5, 6), connections (7, 45, 89, 97), invalid answers (8, 52, 61),
-/// interrupted transfers (16, 18, 55, 56, 65, 92, 95, 96), timeouts (28), and certificates and TLS (the others).
+/// The exit codes with which curl reports a transport failure.
+///
+/// They cover name resolution (5, 6), connecting (7, 45, 89, 97), invalid responses (8, 52, 61), interrupted transfers
+/// (16, 18, 55, 56, 65, 92, 95, 96), timeouts (28), and certificates and TLS (the others).
 ///
 /// Code 22 is not included, because `curl -f` uses it for HTTP errors.
 private let curlUnreachable: Set<Int32> = [

@@ -3,15 +3,17 @@ import Logging
 import Platform
 import TextFormats
 
-/// The store of a replay, which is open during each operation and closed during long waits, so that other processes can
-/// use it.
+/// The store as `holdfast replay` uses it: opened on demand, and closed during long waits.
 ///
-/// While a service has the store open, the operations go to that service.
+/// Only one process can have a store open for writing, and a replay can run for days. It therefore releases the store
+/// while it waits or while a send is slow, and about once a second under continuous load, so that other commands get a
+/// turn. A separate lock file for the region keeps a second replay from sending the same queue in those gaps. If a
+/// service has the store open, the operations are forwarded to that service instead.
 ///
 /// Only one task changes the store. Other tasks read it with ``queueStatistics()``, which needs no lock.
 final class TransientStore: ReplayQueues {
     private struct State: Sendable {
-        /// Kept while the store is closed, because it still gives the store's time.
+        /// Kept while the store is closed, because it still provides the store's clock.
         var store: StoreAccess
         var isOpen = true
         /// The epoch when the last batch was read.
@@ -31,8 +33,9 @@ final class TransientStore: ReplayQueues {
     let suspectAfterMilliseconds: Int64
     /// The path on the command line.
     private let given: String
-    /// The lock of the process that sends to the region; nil where no lock file can be created, so the store must stay
-    /// open during sends.
+    /// The lock that makes this process the region's only sender.
+    ///
+    /// It is nil if the lock file could not be created, in which case the store must stay open during sends.
     private let sending: FileLock?
     private let state: Lock<State>
 
@@ -40,11 +43,14 @@ final class TransientStore: ReplayQueues {
     private static let waitMilliseconds: Int64 = 20
     /// During a send to a region that failed before, the store is closed after this many milliseconds.
     private static let sendMilliseconds: Int64 = 200
-    /// After this many milliseconds, the store is closed at the next wait or send, however short it is, and during any send that takes so long.
+    /// The time in milliseconds after which an open store is released.
+    ///
+    /// It is then closed at the next wait or send, however short that is. It is also closed during a send that takes
+    /// this long.
     private static let heldMilliseconds: UInt64 = 1000
     /// The store stays closed for at least this many milliseconds.
     private static let freeMilliseconds: UInt64 = 100
-    /// How often to read a queue that other processes can change.
+    /// The polling interval, in milliseconds, for a queue that other processes can change.
     private static let readMilliseconds: Int64 = 250
 
     /// Opens the store at the path on the command line, to send to a region.
@@ -52,7 +58,7 @@ final class TransientStore: ReplayQueues {
     /// Waits while another process has the store.
     static func open(_ given: String, _ region: RegionID) async throws -> TransientStore {
         let path = StoreLocation(given).store
-        // Find an unknown region before waiting for the store.
+        // Reject an unknown region before waiting for the store.
         _ = try queueStatistics(at: path, region)
         let store = try await open(given)
         do {
@@ -83,7 +89,7 @@ final class TransientStore: ReplayQueues {
     /// The epoch when the last batch was read.
     var epoch: UInt64 { state.withLock(\.epoch) }
 
-    /// The numbers of the queue as of the last commit of any process.
+    /// The queue's statistics as of the last commit by any process.
     func queueStatistics() throws(HoldfastError) -> QueueStatistics { try Self.queueStatistics(at: path, region) }
 
     private static func queueStatistics(at path: String, _ region: RegionID) throws(HoldfastError) -> QueueStatistics {
@@ -113,7 +119,7 @@ final class TransientStore: ReplayQueues {
         return store
     }
 
-    /// Opens the store after the processes that are already waiting for it.
+    /// Opens the store, queuing behind the processes that are already waiting for it.
     ///
     /// Signals do not end this wait, because the replay handles them and finishes a send first.
     private static func open(_ path: String) async throws(HoldfastError) -> StoreAccess {
@@ -207,7 +213,7 @@ extension TransientStore {
     }
 
     func change(of region: RegionID, after version: UInt64) async {
-        // Other processes change the store too, without a signal to this process.
+        // Poll, because changes by other processes do not wake this one.
         await signal.wait(for: region, after: version, atMost: Self.readMilliseconds)
     }
 
@@ -223,7 +229,8 @@ extension TransientStore {
         heartbeats.wake(region)
         // Do not open the store for this: other processes may use it while this one waits.
         let (now, time) = (state.withLock { $0 }, System.elapsedMilliseconds)
-        // Each heartbeat makes the next commit write another page, and a region can get thousands of batches a second.
+        // Throttle the heartbeats: each one dirties another page in the next commit, and a region can receive thousands
+        // of batches per second.
         guard now.isOpen, now.heardAt.map({ time - $0 >= FailoverState.behindMilliseconds }) ?? true else { return }
         // Ignore an error: the entries have arrived, and the next delivery tries again.
         let events = try? await now.store.execute(.heartbeat(region)).events

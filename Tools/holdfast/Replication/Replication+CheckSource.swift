@@ -7,11 +7,13 @@ extension Replication {
     struct CheckSource: ParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "check-source",
-            abstract: "Check that a region's database is fit to be copied to another region.",
+            abstract: "Check that a region's database is a safe source for a resync.",
             discussion: """
-                This notes the head of the log, and waits until the region has applied it. Any copy that you take \
-                afterwards can continue from the queue of the region that gets it. So stop that region, or add it to the \
-                deployment, before you run this. The exit code is 0 if the database is fit, and 1 if it is not.
+                This reads the current head of the write-ahead log, and waits until the region has applied it. A copy \
+                of the database that you take afterwards is recent enough to catch up from the destination region's \
+                queue. That queue must already be collecting writes, so stop the destination region, or add it to the \
+                deployment, before you run this check. The exit code is 0 if the database is safe to copy, and 1 if it \
+                is not.
 
                 Example:
                   holdfast replication check-source ./store --region us-east-1 && pg_dump ...

@@ -7,10 +7,13 @@ extension Replication {
             commandName: "reset",
             abstract: "Drop the queued entries, and continue the log from the most advanced database.",
             discussion: """
-                Use this if every region needs a resync, or if no database can apply the next entry. A new or restored \
-                store resets its log by itself. Nobody can write until all regions have responded. The most advanced \
-                region then becomes the primary, and those behind it need a resync. Confirmed writes that no database \
-                has are lost: save them first with 'holdfast dump'. Without --yes, only the plan is printed.
+                Use this if every region needs a resync, or if no database can apply the next entry. You do not need \
+                it for a new or restored store, which resets its log automatically.
+
+                Writes are blocked until all regions have responded. The most advanced region then becomes the \
+                primary, and the regions that are behind it need a resync. Acknowledged writes that no database has \
+                applied are lost, so save them first with 'holdfast dump'. Without --yes, the command only prints the \
+                plan.
 
                 Example:
                   holdfast replication reset ./store --yes
@@ -28,7 +31,8 @@ extension Replication {
             let (entries, path) = (state.queues.reduce(0) { $0 &+ $1.entries }, shellQuoted(argument.path.given))
             guard yes else {
                 return try format.forObject.printPlan(
-                    "drop \(counted(entries, "queued entry", "queued entries")), and continue from the most advanced database",
+                    "drop \(counted(entries, "queued entry", "queued entries")), and continue from the most "
+                        + "advanced database",
                     [
                         Field(json: "verb", "replication reset"), Field("head", wal.head?.index),
                         Field(json: "entries", entries),
@@ -36,7 +40,7 @@ extension Replication {
                     next: "holdfast replication reset \(path) --yes"
                 )
             }
-            // The service draws its own nonce.
+            // The nonce is a placeholder: the service generates its own.
             _ = try await argument.withStore { try await $0.execute(.wal(.reset(ifLog: nil, nonce: 0))) }
             try format.forObject.print([
                 Field("awaited", state.queues.map(\.region), as: "the reset waits for"),

@@ -7,9 +7,9 @@ extension Replication {
             commandName: "skip",
             abstract: "Let a reset of the log finish without a region whose database is gone.",
             discussion: """
-                The log continues from the most advanced of the other databases. Confirmed writes that only the skipped \
-                region has are lost, and that region needs a resync when it returns. Without --yes, only the plan is \
-                printed.
+                The log continues from the most advanced of the remaining databases. Acknowledged writes that only the \
+                skipped region has applied are lost, and that region needs a resync if it returns. Without --yes, the \
+                command only prints the plan.
 
                 Example:
                   holdfast replication skip ./store --region eu-west-1 --yes

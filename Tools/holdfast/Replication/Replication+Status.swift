@@ -5,10 +5,11 @@ extension Replication {
     struct Status: ParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "status",
-            abstract: "Show how far each region's database has applied the log, and which ones differ from it.",
+            abstract: "Show how far each region's database has applied the log, and which have diverged.",
             discussion: """
-                A database is 'ok' if it follows the log, 'needsResync' if it differs from it, and 'awaited', 'claimed' \
-                or 'skipped' during a reset.
+                A database is 'ok' if it is consistent with the log, and 'needsResync' if it has diverged or cannot \
+                catch up. During a reset of the log, it is 'awaited' until it has responded, 'claimed' afterwards, or \
+                'skipped' if the reset proceeds without it.
 
                 Example:
                   holdfast replication status ./store

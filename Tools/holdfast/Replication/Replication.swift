@@ -4,9 +4,10 @@ import Holdfast
 struct Replication: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "replication",
-        abstract: "Show and repair the write-ahead log that keeps the regions' databases equal.",
+        abstract: "Show and repair the write-ahead log that keeps the regions' databases in sync.",
         discussion: """
-            To add or rebuild a region, stop it, check a source, copy that region's database, and start it again:
+            To add or rebuild a region, stop it, verify a healthy region with 'check-source', copy the healthy \
+            region's database to it, and start it again. For example:
               holdfast replication status ./store
               holdfast replication check-source ./store --region us-east-1
             """,
@@ -34,11 +35,11 @@ extension StoreState {
         guard let wal else { return nil }
         let (path, database) = (shellQuoted(store), "Its database \(wal.diagnosis(of: queue.region)).")
         if awaitedRegions.contains(queue.region) {
-            let finding = "The log is being reset, and nobody can write until this region has responded. \(database)"
+            let finding = "The log is being reset, and writes are blocked until this region has responded. \(database)"
             guard !wal.isStale else { return (finding, "Start the service that has this store.") }
             return (
                 finding,
-                "Start the region with its own database. If that is gone for good, run: holdfast replication skip "
+                "Start the region with its own database. If that database is lost, run: holdfast replication skip "
                     + "\(path) --region \(queue.region)"
             )
         }
@@ -48,7 +49,8 @@ extension StoreState {
         guard let source = healthy.first(where: { $0.status.state == .healthy }) ?? healthy.first else {
             return (
                 finding,
-                "No database matches the log. To continue from the newest, run: holdfast replication reset \(path)"
+                "No database matches the log. To continue from the most advanced one, run: "
+                    + "holdfast replication reset \(path)"
             )
         }
         return (

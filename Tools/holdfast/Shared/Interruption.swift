@@ -3,7 +3,7 @@ import Glibc
 import Platform
 import TextFormats
 
-/// The end of a subcommand by a signal, with a report of what it has done.
+/// The error with which a subcommand exits after a signal, including a report of what it has done.
 struct Interrupted: Error {
     var signal: CInt
     var failure: Failure
@@ -48,7 +48,7 @@ final class Interruption: Sendable {
     /// The first signal; nil if none has arrived.
     var signal: CInt? { first.withLock { $0 } }
 
-    /// Lets the first signal end the process at once, after printing the progress and `report`.
+    /// Installs a handler that prints the progress and `report` at the first signal, and then exits.
     static func report(_ report: String) async {
         _ = await Interruption { number in
             let rows = PassProgress.copiedPercent.map { "it had done \($0) % of the copy. " }

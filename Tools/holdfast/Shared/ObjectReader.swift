@@ -4,7 +4,7 @@ import TextFormats
 
 /// The JSON objects of a file or of standard input, read piece by piece.
 struct ObjectReader {
-    /// The most bytes in an object: large enough to read everything that the tool prints.
+    /// The maximum size of an object in bytes, which is large enough for everything that the tool prints.
     ///
     /// JSON needs at most six characters for a byte of text (`\u0001`). Hexadecimal and base64 need fewer. The names
     /// and numbers in the same object take far less than 1 MiB.
@@ -20,7 +20,7 @@ struct ObjectReader {
     private var splitter: ObjectSplitter
     /// Whether the file has been read to its end.
     private(set) var isAtEnd = false
-    /// The bytes that were read of an input that is not text; nil for text.
+    /// The raw bytes read from an input that is not text; nil for a text input.
     private var undecoded: [UInt8]?
 
     /// Opens the file at `path`, or standard input where `path` is nil or `-`.
@@ -72,7 +72,7 @@ struct ObjectReader {
         try take(piece)
     }
 
-    /// Takes the bytes that were read of an input that is not text.
+    /// Returns and clears the raw bytes read from an input that is not text.
     mutating func takeUndecoded() -> [UInt8] {
         defer { undecoded?.removeAll() }
         return undecoded ?? []

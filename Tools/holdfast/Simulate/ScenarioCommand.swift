@@ -68,17 +68,19 @@ struct ScenarioCommand {
 
 extension ScenarioCommand {
     init(_ object: InputObject) throws(BadCommand) {
-        if let fault = object.fault { throw BadCommand("The line is no command: \(fault).") }
+        if let fault = object.fault { throw BadCommand("The line is not a command: \(fault).") }
         let json: JSON
         do throws(JSONError) {
             json = try JSON(object)
         } catch {
-            throw BadCommand("The line is no command: \(error.description)")
+            throw BadCommand("The line is not a command: \(error.description)")
         }
         let fields = try ScenarioFields(json, "The line")
-        guard let name = try fields.text("do") else { throw BadCommand(#"The line is no command: "do" is missing."#) }
+        guard let name = try fields.text("do") else {
+            throw BadCommand(#"The line is not a command: "do" is missing."#)
+        }
         guard let word = Word(rawValue: name) else {
-            throw BadCommand("The word \(ScenarioFields.quoted(name)) is unknown. \(Self.words)")
+            throw BadCommand("The command \(ScenarioFields.quoted(name)) is unknown. \(Self.words)")
         }
         try fields.check(required: ["do"] + word.required, optional: ["atMs"] + word.optional)
         self.word = word
@@ -94,7 +96,7 @@ extension ScenarioCommand {
         ifEpoch = try fields.unsigned("ifEpoch")
     }
 
-    private static let words = "Known are: \(Word.allCases.map(\.rawValue).joined(separator: " "))."
+    private static let words = "Valid commands: \(Word.allCases.map(\.rawValue).joined(separator: " "))."
 }
 
 extension ScenarioCommand.Deployment {
@@ -114,7 +116,7 @@ extension ScenarioCommand.Deployment {
         limits.bytesMax = try bounds.unsigned("bytes")
         guard let name = try bounds.text("overflow") else { return }
         guard let overflow = QueueLimits.Overflow(name: name) else {
-            throw BadCommand(#""overflow" is "reject" or "dropOldest"."#)
+            throw BadCommand(#""overflow" must be "reject" or "dropOldest"."#)
         }
         limits.overflow = overflow
     }
@@ -124,7 +126,7 @@ extension OutstandingWrite {
     fileprivate init(scenario fields: ScenarioFields) throws(BadCommand) {
         try fields.check(required: ["origin", "sequence", "key", "value"], optional: ["incarnation"])
         guard let origin = RegionID(utf8: (try fields.text("origin") ?? "").utf8) else {
-            throw BadCommand("\(fields.what): \"origin\" is no name of a region: 1 to 63 of A-Z a-z 0-9 . _ -")
+            throw BadCommand("\(fields.what): \"origin\" is not a region name: use 1 to 63 of A-Z a-z 0-9 . _ -")
         }
         self.init(
             origin: origin,
@@ -136,14 +138,14 @@ extension OutstandingWrite {
     }
 }
 
-/// The members of one object of a line.
+/// The fields of one JSON object in a scenario line.
 struct ScenarioFields {
     /// The name of the object, for messages.
     let what: String
     private let members: [String: JSON]
 
     init(_ json: JSON, _ what: String) throws(BadCommand) {
-        guard let members = json.members else { throw BadCommand("\(what) is no JSON object.") }
+        guard let members = json.members else { throw BadCommand("\(what) is not a JSON object.") }
         self.what = what
         self.members = members
     }
@@ -156,7 +158,7 @@ struct ScenarioFields {
         let known = required + optional
         for name in members.keys.sorted() where !known.contains(name) {
             throw BadCommand(
-                "\(what): the key \(Self.quoted(name)) is unknown here. Known are: \(known.joined(separator: " "))."
+                "\(what): the key \(Self.quoted(name)) is unknown here. Valid keys: \(known.joined(separator: " "))."
             )
         }
         for name in required where self[name] == nil {
@@ -164,7 +166,7 @@ struct ScenarioFields {
         }
     }
 
-    func text(_ name: String) throws(BadCommand) -> String? { try value(name, \.stringValue, "a text") }
+    func text(_ name: String) throws(BadCommand) -> String? { try value(name, \.stringValue, "a string") }
 
     func truth(_ name: String) throws(BadCommand) -> Bool? { try value(name, \.boolValue, "true or false") }
 
@@ -187,9 +189,9 @@ struct ScenarioFields {
     }
 
     static func names(_ json: JSON, _ what: String) throws(BadCommand) -> [String] {
-        guard case .array(let values) = json else { throw BadCommand("\(what) is no list.") }
+        guard case .array(let values) = json else { throw BadCommand("\(what) is not a list.") }
         return try values.map { (value) throws(BadCommand) in
-            guard let name = value.stringValue else { throw BadCommand("\(what) is no list of texts.") }
+            guard let name = value.stringValue else { throw BadCommand("\(what) is not a list of strings.") }
             return name
         }
     }

@@ -10,9 +10,9 @@ final class ScenarioRun {
     private var directory: TemporaryDirectory?
     private var controller: RegionFailoverController?
 
-    /// Runs a command, and returns its answer.
+    /// Runs a command, and returns its response.
     ///
-    /// - Throws: Errors of the machine, such as a full disk. A refused command is an answer, not an error.
+    /// - Throws: System errors, such as a full disk. A refused command produces a response, not an error.
     func answer(to object: InputObject) async throws -> JSON {
         do {
             return .object([("ok", .object(try await carryOut(try ScenarioCommand(object))))])
@@ -123,7 +123,7 @@ final class ScenarioRun {
         _ controller: RegionFailoverController
     ) async throws(HoldfastError) -> [(String, JSON)] {
         switch command.word {
-        case .configure: preconditionFailure("configure has its own way")
+        case .configure: preconditionFailure("configure is handled by the caller")
         case .heartbeat: return [events(try await controller.heartbeat(region))]
         case .tick: return [events(try await controller.tick())]
         case .pause: return [events(try await controller.pause(region))]
@@ -181,8 +181,9 @@ final class ScenarioRun {
 
 /// A region's name from a command, which may be invalid.
 ///
-/// No deployment has a region with an invalid name. The controller gets a valid name outside the deployment instead, so
-/// that it refuses the command with the same priority as for every unknown region.
+/// An invalid name cannot be represented as a `RegionID`, so the controller gets a valid name that is not in the
+/// deployment instead. It then runs its checks in the usual order, and refuses the command as it would for any other
+/// unknown region.
 struct NamedRegion {
     let name: String
     let id: RegionID
@@ -197,7 +198,7 @@ struct NamedRegion {
     }
 }
 
-/// The answer to a valid command that the controller refused; part of the scenario, not a failure of the tool.
+/// The response to a valid command that the controller refused; part of the scenario, not a failure of the tool.
 struct Refusal: Error {
     let json: JSON
 
@@ -206,7 +207,7 @@ struct Refusal: Error {
         .invalidConfiguration, .full, .tooLarge, .identityBelowFloor, .identityConflict, .positionOutOfRange,
     ]
 
-    /// Converts an error to a refusal; throws the error itself if it is a failure of the machine.
+    /// Converts an error to a refusal; rethrows it if it is a system failure, such as a full disk.
     ///
     /// `stranger`: The region of the command, if its name may be invalid.
     init(_ error: HoldfastError, stranger: NamedRegion?) throws(HoldfastError) {
@@ -245,6 +246,6 @@ struct Refusal: Error {
     }
 
     private static let noName =
-        "The text cannot be the name of a region, so it is in no deployment. A name is 1 to \(RegionID.lengthMax) of "
-        + "A-Z a-z 0-9 . _ - and nothing else."
+        "This is not a valid region name, so no deployment contains it. A name has 1 to \(RegionID.lengthMax) "
+        + "characters out of A-Z a-z 0-9 . _ - only."
 }

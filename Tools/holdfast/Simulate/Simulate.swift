@@ -6,13 +6,16 @@ struct Simulate: AsyncParsableCommand {
         commandName: "simulate",
         abstract: "Run a scenario of failover commands on a temporary store.",
         discussion: """
-            Each line is a JSON command, and gets one line as its answer as soon as it has run. A command can also \
-            take several lines, or be part of an array. The first command configures the deployment. Time stands still \
-            unless a command has atMs. A refused command is an answer, not a failure. An invalid command changes \
-            nothing. The temporary store is created in TMPDIR (default: /tmp), and removed at the end.
+            The input is a sequence of JSON commands, usually one per line; a command may also span several lines or \
+            be an element of an array. Each command prints a one-line response as soon as it has run. The first \
+            command must configure the deployment.
 
-            Commands: configure heartbeat tick demoteAndPromote readmit switchover append acknowledge drain pause resume \
-            clearResync role state pending history epoch.
+            The simulated clock advances only when a command has an atMs field. A refused command produces an error \
+            response, and the run continues. An invalid command changes nothing. The temporary store is created in \
+            TMPDIR (default: /tmp), and removed at the end.
+
+            Commands: configure heartbeat tick demoteAndPromote readmit switchover append acknowledge drain pause \
+            resume clearResync role state pending history epoch.
 
             Example:
               holdfast simulate scenario.jsonl
@@ -25,7 +28,7 @@ struct Simulate: AsyncParsableCommand {
         shouldDisplay: false
     )
 
-    @Argument(help: "The JSON file; default or '-': standard input.", completion: .file())
+    @Argument(help: "The scenario file. Omit it or use '-' for standard input.", completion: .file())
     var file: String?
 
     func run() async throws {
@@ -34,10 +37,10 @@ struct Simulate: AsyncParsableCommand {
         let run = ScenarioRun()
         do {
             while let object = try source.next() {
-                // Skip the rest of an object that was too long; its first part was already answered.
+                // Skip the rest of an oversized object; its first part has already produced a response.
                 guard !object.isRest else { continue }
                 try output.line(try await run.answer(to: object))
-                // Flush each answer, because the writer of the input may wait for it.
+                // Flush each response, because the process that writes the input may be waiting for it.
                 try output.flush()
             }
         } catch {

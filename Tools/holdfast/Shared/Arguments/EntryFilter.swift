@@ -57,7 +57,7 @@ struct EntryFilter: ParsableArguments {
         return selection
     }
 
-    /// Refuses a command line that would change everything by omission, or that has `--all` beside a filter.
+    /// Requires either `--all` or a filter, so that omitting the filter cannot select everything by accident.
     func checkGiven(all: Bool, _ what: String) throws {
         let options: [Any?] = [positions.first, from, to, since, until, origin, key, keyPrefix, kind]
         let isGiven = options.contains { $0 != nil }
@@ -68,7 +68,7 @@ struct EntryFilter: ParsableArguments {
     }
 }
 
-/// The values of an ``EntryFilter``, which are much faster to read than options.
+/// The resolved values of an ``EntryFilter``, which are much faster to read per entry than its option wrappers.
 struct EntrySelection: Equatable {
     var positions: Set<UInt64> = []
     var from: UInt64?
@@ -100,12 +100,12 @@ struct EntrySelection: Equatable {
         return true
     }
 
-    /// The selection as options of the command line; its times are absolute, so that it means the same later.
+    /// The selection as command-line options, with absolute times so that it selects the same entries later.
     var words: String {
         guard !isAll else { return "--all" }
         func text(_ name: String, _ bytes: [UInt8]?) -> String? {
             let text = bytes.map { String(decoding: $0, as: UTF8.self) }
-            // The parser would take a separate word with a dash for an option.
+            // The parser would mistake a separate value that begins with a dash for an option.
             return text.map { "--\(name)\($0.hasPrefix("-") ? "=" : " ")\(shellQuoted($0))" }
         }
         let options: [String?] = [
@@ -117,7 +117,7 @@ struct EntrySelection: Equatable {
     }
 }
 
-/// Refuses a count of 0; `name` is the spelling of the option.
+/// Refuses a count below 1; `name` is the option's name, for the message.
 func checkLimit(_ limit: (some BinaryInteger)?, _ name: String = "--limit") throws {
     if let limit, limit < 1 { throw ValidationError("\(name) must be at least 1.") }
 }

@@ -8,7 +8,7 @@ extension CompletionKind {
     ///
     /// This takes no lock and changes nothing, like 'queues'.
     static let regions = CompletionKind.custom { words, current, _ in
-        // The store comes after the verb, which can also be the name of a directory.
+        // Skip the subcommand itself, whose name could also be that of a directory.
         for index in words.indices.reversed() where index > 1 && index != current {
             let path = unquoted(words[index])
             if FileSystem.exists("\(path)/data.mdb") { return Advice.regions(of: path) }
@@ -17,7 +17,7 @@ extension CompletionKind {
     }
 }
 
-/// The text that a shell makes of a word with quotes, backslashes or the home directory's tilde.
+/// Expands a word as a shell would: removes quotes and backslashes, and replaces a leading `~/`.
 private func unquoted(_ word: String) -> String {
     var (text, quote, isEscaped): (String, Character?, Bool) = ("", nil, false)
     for character in word {

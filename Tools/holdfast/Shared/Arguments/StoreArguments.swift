@@ -2,7 +2,7 @@ import ArgumentParser
 import Holdfast
 import Platform
 
-/// The store argument of each verb that changes a store or needs it closed, with the option `--wait`.
+/// The store argument and `--wait`, for subcommands that change a store or need exclusive access to it.
 struct StoreArgument: ParsableArguments {
     @OptionGroup var path: StorePath
     @OptionGroup var waiting: WaitOption
@@ -34,7 +34,7 @@ struct StoreArgument: ParsableArguments {
     }
 }
 
-/// The store argument of the other verbs, which never wait for another process.
+/// The store argument alone, for subcommands that never wait for another process.
 struct StorePath: ParsableArguments {
     @Argument(
         help: ArgumentHelp("The store's directory, or the URL of a node.", valueName: "store"),
@@ -49,10 +49,10 @@ struct StorePath: ParsableArguments {
 }
 
 extension StoreOptions {
-    /// The options for the tool: the library logs nothing, because the tool prints errors itself and `doctor` reports
-    /// the rest.
+    /// The options with which the tool opens a store.
     ///
-    /// The tool does not listen, because it has a store open only briefly.
+    /// Logging is off, because the tool prints errors itself and `doctor` reports the rest. There is no control socket,
+    /// because the tool keeps a store open only briefly.
     static var tool: Self {
         var options = Self(logger: .silent)
         options.listens = false
@@ -61,7 +61,7 @@ extension StoreOptions {
 }
 
 struct EpochOption: ParsableArguments {
-    @Option(help: "Refuse unless the store's epoch is this one.")
+    @Option(help: "Fail unless this is the store's current epoch.")
     var ifEpoch: UInt64?
 }
 
@@ -96,7 +96,7 @@ struct ReasonOption: ParsableArguments {
 func checkPath(_ path: String, _ what: String = "The store's directory") throws {
     if RemoteNode.isURL(path) { try RemoteNode.check(path) }
     guard path.isEmpty else { return }
-    throw ValidationError("\(what) has no name: give a path, such as ./store.")
+    throw ValidationError("\(what) is an empty string: give a path, such as ./store.")
 }
 
 /// Refuses a path where no directory can be created, with a clearer message than the system's.

@@ -1,9 +1,11 @@
 import ArgumentParser
 import TextFormats
 
-/// Refuses an unknown verb with a clearer message than the parser's, which takes the word for an argument.
+/// Rejects an unknown subcommand, and suggests the one that the user probably meant.
+///
+/// The parser's own message is less clear, because it treats the word as an unexpected argument.
 enum SubcommandCheck {
-    /// Words that people know from other tools, by the command that does the same here.
+    /// For each subcommand, the names that other tools use for the same operation.
     private static let meanings: [String: KeyValuePairs<String, String>] = [
         "holdfast": [
             "init": "create new make setup",
@@ -55,7 +57,7 @@ enum SubcommandCheck {
             let meant = meant(by: word, path, known).map { "'\(path) \($0)'" }
             throw Failure(
                 .usage,
-                "'\(path)' has no verb '\(word)'."
+                "'\(path)' has no subcommand '\(word)'."
                     + (meant.isEmpty ? "" : " Did you mean \(meant.joined(separator: " or "))?"),
                 next: path == "holdfast" ? "holdfast help" : "\(path) --help"
             )
@@ -68,11 +70,11 @@ enum SubcommandCheck {
         command.configuration.subcommands.map { (name: $0._commandName, type: $0) }
     }
 
-    /// The verbs that a user can have meant by an unknown word after `path`; empty if there is no likely one.
+    /// The subcommands that the user may have meant by an unknown word after `path`; empty if none is likely.
     private static func meant(by word: String, _ path: String, _ known: [Subcommand]) -> [String] {
         let same = (meanings[path] ?? [:]).filter { $0.value.split(separator: " ").contains(word[...]) }.map(\.key)
         if !same.isEmpty { return same }
-        // The word can be a verb of a group, such as 'pause' for 'region pause'.
+        // The word may be a nested subcommand without its group, such as 'pause' for 'region pause'.
         let inGroups = known.filter { group in verbs(of: group.type).contains { $0.name == word } }
         if !inGroups.isEmpty { return inGroups.map { "\($0.name) \(word)" } }
         let nearest = known.map { ($0.name, editDistance($0.name, word)) }.min { $0.1 < $1.1 }

@@ -20,8 +20,8 @@ struct TypedTime: Sendable, Hashable {
 
     /// The accepted forms, for the help text of an option.
     static let help = """
-        a length of time such as 90min or 7d, a date or a time such as 2026-12-20 or 2026-12-20T14:00 (UTC, unless it ends in a \
-        zone such as +01:00), or seconds or milliseconds since 1970
+        a duration such as 90min or 7d, a date or a time such as 2026-12-20 or 2026-12-20T14:00 (UTC, unless it ends \
+        in a zone such as +01:00), or seconds or milliseconds since 1970
         """
 
     /// Parses `text`; throws a `ValidationError` that says what to write instead.

@@ -5,18 +5,18 @@ import Synchronization
 import TextFormats
 import ToolOptions
 
-/// The option `--wait`: how long a verb waits for a store that another process has open.
+/// The option `--wait`: how long a subcommand waits for a store that another process has open.
 struct WaitOption: ParsableArguments {
     @Option(
         help: ArgumentHelp(
             "How long to wait for a process that has the store open (default 5s; 0s: do not wait). If several "
-                + "processes use the store in turn, the time starts again for each one.",
+                + "processes use the store in turn, the timeout restarts for each one.",
             valueName: "duration"
         )
     )
     var wait: DurationArgument?
 
-    /// The value of `--wait`, global because some verbs lock the store in code without access to the option.
+    /// The value of `--wait`, which is global because some subcommands lock the store far from their parsed options.
     private static let given = Atomic<UInt64>(5000)
 
     func validate() throws {
@@ -35,15 +35,14 @@ struct WaitOption: ParsableArguments {
             let user = try? DirectoryLock.user(of: store)
             let who =
                 user.map { "its LOCK was last written by \(Advice.owner($0))" }
-                ?? "other processes read it and keep writers out"
+                ?? "other processes hold a read lock on it"
             errorOutput("holdfast: waiting for the store '\(printable(store))', which is in use: \(printable(who)).")
         }
     }
 
-    /// Waits until no other process has `store` open, then reserves it for this process; throws after the time of
-    /// `--wait`.
+    /// Waits until no other process has `store` open, and reserves it; throws when `--wait` expires.
     ///
-    /// `endsBySignals`: Whether a signal ends the process at once, since the verb has not changed anything yet.
+    /// `endsBySignals`: Whether a signal ends the process immediately, which is safe before the first change.
     /// `isOver`: Ends the wait early by returning true.
     static func reserve(_ store: String, endsBySignals: Bool = true, until isOver: (() -> Bool)? = nil)
         throws(HoldfastError)

@@ -3,7 +3,8 @@ import Holdfast
 import Platform
 import TextFormats
 
-// What the tool adds to errors of the library, which knows neither the verb nor the commands.
+// Adds command-line advice to the library's errors. The library knows neither which subcommand is running nor which
+// paths the user typed.
 
 extension HoldfastError {
     /// The exit code for each error code; the only such mapping.
@@ -61,7 +62,7 @@ extension HoldfastError {
         }
     }
 
-    /// The message for a user of the command line, and the additional members of the JSON object.
+    /// The message for a command-line user, and additional fields for the JSON error object.
     func told() -> (message: String, more: [(String, JSON)]) {
         var more: [(String, JSON)] = []
         var message = text.told { words, meaning in
@@ -91,10 +92,13 @@ extension HoldfastError {
         where Advice.isChangingVerb
             && text.parts.contains(where: { if case .owner = $0.meaning { true } else { false } }):
             message +=
-                " This command works beside a service that listens on 'control.sock'. That process does not: it is "
-                + "another command, a service with Holdfast 0.1.0, or its log says why. Use --wait 1h to wait for its end."
+                " This command can share the store with a service that listens on 'control.sock', but that process is "
+                + "not listening. It is another command, a service with Holdfast 0.1.0, or a service whose log "
+                + "explains why it has no socket. Use --wait 1h to wait for it to exit."
         case (.inUse, let path?) where HoldfastTool.verb == "compact":
-            message += " So does 'holdfast compact \(shellQuoted(path)) --to \(Advice.beside(path, "-compact"))'."
+            message +=
+                " To compact it while it is in use, write a copy with "
+                + "'holdfast compact \(shellQuoted(path)) --to \(Advice.beside(path, "-compact"))'."
         default: break
         }
         if let path, reason != .copy { message = Advice.naming(path, message) }
@@ -103,7 +107,7 @@ extension HoldfastError {
 }
 
 enum Advice {
-    /// Whether the verb on the command line gives its changes to a service that has the store open.
+    /// Whether the current subcommand can forward its changes to a service that has the store open.
     fileprivate static var isChangingVerb: Bool {
         ["append", "ack", "drain", "drop", "park", "move", "replay", "region", "dlq", "clock"].contains(
             HoldfastTool.verb
@@ -123,10 +127,10 @@ enum Advice {
         return words.joined(separator: " ")
     }
 
-    /// The verbs after which the tool suggests `init` for a missing store.
+    /// The subcommands for which the tool suggests `init` if the store is missing.
     private static let verbsBeforeInit = ["append", "info", "queues"]
 
-    /// Whether the verb can have been given the path of a store that is still to be created.
+    /// Whether `path` is plausibly a store that the user has not created yet, so that `init` is good advice.
     static func mayMakeStore(at path: String) -> Bool {
         guard let verb = HoldfastTool.verb, verbsBeforeInit.contains(verb), !FileSystem.exists(path) else {
             return false
@@ -134,7 +138,7 @@ enum Advice {
         return FileSystem.isDirectory(FileSystem.parent(of: path))
     }
 
-    /// The message for a path without a store, where `init` is not the answer.
+    /// The message for a path without a store, for the cases in which `init` would be bad advice.
     fileprivate static func missing(_ path: String, _ said: String) -> String {
         let isRestore = HoldfastTool.verb == "restore"
         let noun = isRestore ? "neither a backup nor a store" : "not a store"
@@ -151,8 +155,8 @@ enum Advice {
 
     /// Adds the store's path to the commands in `text`, so that they can be run as they are.
     ///
-    /// The library does not know the paths on the command line: it writes STORE for the path and NEW for a new
-    /// directory, or only the verb.
+    /// The library does not know the paths on the command line. Its messages use the placeholders STORE for the store
+    /// and NEW for a new directory, or name only the subcommand.
     static func naming(_ path: String, _ text: String) -> String {
         let store = shellQuoted(path)
         var text = text.replacing(/(holdfast [a-z]+(?: [a-z-]+)?) STORE( --to NEW)?/) { match in
@@ -177,8 +181,9 @@ enum Advice {
     /// Example options for `init`.
     static let newRegions = "--local us-east-1 --regions us-east-1,eu-west-1"
 
-    /// What to do about a write whose identity is at or below `floor`, the highest identity that the region has
-    /// forgotten.
+    /// The advice for a write whose identity is at or below `floor`.
+    ///
+    /// The floor is the highest identity that has been evicted from the region's deduplication state.
     fileprivate static func floor(_ floor: WriteIdentity?) -> String {
         let next = floor.map { ", such as \($0.incarnation &+ 1)" } ?? ""
         return " Do not append a write again that the region may have received already. A new write needs an identity "
@@ -191,15 +196,15 @@ enum Advice {
         (try? StoreLocation(path).openReader().regions().map(\.rawValue)) ?? []
     }
 
-    /// The process that has a store open, as text: its number, its host and its start.
+    /// Describes the process that has a store open: its PID, its host and its start time.
     ///
-    /// A LOCK file also has the start in clock ticks and the boot's identity, which distinguish processes with the same
-    /// number.
+    /// The LOCK file records the start time in clock ticks, together with the boot ID, to distinguish processes with
+    /// the same PID. The ticks can be converted to a time only if the boot ID is this machine's.
     static func owner(_ lastWriter: String) -> String {
         let form = /pid ([0-9]+), start ([0-9]+|unknown), boot (.+), host (.+)/
         guard let (_, pid, start, boot, host) = lastWriter.wholeMatch(of: form)?.output else { return lastWriter }
         let process = "pid \(pid) on host \(host)"
-        // In a container with its own clock, the boot's identity has a suffix.
+        // In a container with its own clock, the boot ID has a suffix.
         guard SystemTime().bootIdentity?.hasPrefix(boot) == true, let ticks = Int64(start) else { return process }
         let ticksPerSecond: Int64 = 100
         let bootMilliseconds = System.wallMilliseconds - System.elapsedMilliseconds
@@ -212,7 +217,7 @@ enum Advice {
     /// The valid values of an option, for a parser's message that only says that a value is invalid; nil for other
     /// messages.
     ///
-    /// The parser gives only the text of its errors.
+    /// This matches on the message, because the parser exposes only the text of its errors.
     static func valid(_ parserText: String) -> String? {
         guard let match = parserText.firstMatch(of: /is invalid for '(--[a-z-]+) <([a-z]+)>'/) else { return nil }
         let limits: Set<Substring> = [

@@ -28,7 +28,7 @@ enum CSV {
 
     private static let isTerminal = Output.isTerminal
 
-    /// Whether a spreadsheet would take the text for a formula, a number, a date or a truth value.
+    /// Whether a spreadsheet would interpret the text as a formula, a number, a date or a Boolean.
     ///
     /// Text that begins with an apostrophe gets one too, so that removing one always restores the original.
     private static func needsApostrophe(_ text: String) -> Bool {
@@ -44,7 +44,7 @@ enum CSV {
 
     private static func quoted(_ text: String) -> String {
         guard text.utf8.contains(where: { $0 < 0x20 || ",;\"".utf8.contains($0) }) else { return text }
-        // By bytes, because a quotation mark and a combining mark after it are one character.
+        // Work on bytes, because a quotation mark followed by a combining mark is a single `Character`.
         let doubled = text.utf8.flatMap { $0 == UInt8(ascii: "\"") ? [$0, $0] : [$0] }
         return "\"\(String(decoding: doubled, as: UTF8.self))\""
     }

@@ -20,13 +20,13 @@ enum ExitStatus: Int32, Sendable {
     var exitCode: ExitCode { ExitCode(rawValue) }
 }
 
-/// The error with which a verb ends.
+/// The error with which a subcommand fails: its exit code, its message, and the command to run next.
 struct Failure: Error {
     var status: ExitStatus
     /// What happened and what to do, as text for a user.
     var message: String
     var next: String?
-    /// The members of the object for standard error under `--format json`.
+    /// The fields of the JSON error object that `--format json` prints on standard error.
     private var members: [(String, JSON)]
 
     /// `code`: The name of the failure in JSON; by default, the name of the status.
@@ -58,7 +58,7 @@ struct Failure: Error {
         self.message = message + (error.systemCall.map { " [\($0)]" } ?? "")
     }
 
-    /// The error that prevents a search for a store at `path`; nil where the path is accessible and has no store.
+    /// The permission error for an inaccessible `path`, which would otherwise be reported as a missing store.
     private static func refusal(_ path: String) -> HoldfastError? {
         do throws(SystemError) {
             _ = try FileSystem.identity(of: path)
@@ -88,13 +88,13 @@ struct Failure: Error {
         }
     }
 
-    /// Adds members to the JSON object for standard error, and replaces those with the same names.
+    /// Adds fields to the JSON error object, replacing those with the same names.
     mutating func add(_ more: [(String, JSON)]) {
         members.removeAll { member in more.contains { $0.0 == member.0 } }
         members += more
     }
 
-    /// Adds a sentence to the message, and members to the JSON object.
+    /// Adds a sentence to the message, and fields to the JSON error object.
     mutating func append(_ sentence: String, _ more: [(String, JSON)] = []) {
         message += (message.contains("\n") ? "\n" : " ") + sentence
         add([("message", message.json)] + more)
@@ -124,7 +124,7 @@ extension HoldfastTool {
         return false
     }
 
-    /// Whether a person reads standard error; under `--format json`, a program reads it, unless it is a terminal.
+    /// Whether standard error takes plain text, which is the case unless JSON was requested and it is redirected.
     static var takesText: Bool { !wantsJSON || File.standardError.isTerminal }
 
     /// Prints the error, and ends the process with its exit code or signal.
@@ -166,7 +166,7 @@ extension HoldfastTool {
         }
     }
 
-    /// Breaks the synopsis in a text of the parser between options, because the parser leaves it on one line.
+    /// Wraps the usage line of a parser message between options, because the parser leaves it on one line.
     private static func wrappingUsage(_ text: String) -> String {
         text.split(separator: "\n", omittingEmptySubsequences: false).flatMap { line -> [String] in
             guard line.hasPrefix("USAGE: ") || line.hasPrefix("Usage: ") else { return [String(line)] }

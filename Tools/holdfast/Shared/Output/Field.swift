@@ -1,7 +1,7 @@
 import Holdfast
 import TextFormats
 
-/// A value that a verb prints, in JSON or in a table.
+/// A value that a subcommand prints, in JSON or in a table.
 protocol FieldValue: JSONValue {
     var text: String { get }
     /// Whether tables align the value to the right.
@@ -55,11 +55,11 @@ extension Array: FieldValue where Element: FieldValue {
 
 extension JSON: FieldValue {}
 
-/// A named value that a verb prints: a member of a JSON object, and a line or a cell of a table.
+/// A named value that a subcommand prints: a field of a JSON object, and a line or a cell of a table.
 struct Field {
-    /// The member's name; nil for a field that only tables have.
+    /// The name in JSON; nil for a field that appears only in tables.
     private(set) var name: String?
-    /// The same, also if JSON leaves the field out.
+    /// The original name, which CSV headers use even if the field is omitted from JSON.
     private(set) var label: String?
     let json: JSON
     /// The table's column, or the title of a line; nil for a field that only JSON has.
@@ -169,7 +169,7 @@ extension Format {
         try printer.end(empty: "")
     }
 
-    /// Prints what a verb would do, and the command that applies it.
+    /// Prints a dry run: what a subcommand would do, and the command that applies the change.
     func printPlan(_ plan: String, _ fields: [Field], next: String) throws {
         let members = fields + [Field(json: "next", next)]
         try print([Field("plan", JSON.object(members.members), plan)] + members.map { $0.inJSON(if: false) })

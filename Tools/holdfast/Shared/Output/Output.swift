@@ -16,7 +16,7 @@ enum StreamFormat: String, CaseIterable, ExpressibleByArgument, Sendable {
     var format: Format { Format(rawValue: rawValue) ?? .jsonl }
 }
 
-/// The option that every verb with a result has.
+/// The option `--format`, which every subcommand with a result has.
 struct FormatOption: ParsableArguments {
     @Option(
         help: """
@@ -26,9 +26,9 @@ struct FormatOption: ParsableArguments {
     )
     var format: Format?
 
-    /// For a verb whose result is one object.
+    /// The format for a subcommand whose result is one object.
     var forObject: Format { format ?? (Output.isTerminal ? .table : .json) }
-    /// For a verb whose result is a list.
+    /// The format for a subcommand whose result is a list.
     var forList: Format { format ?? (Output.isTerminal ? .table : .jsonl) }
 }
 
@@ -41,7 +41,7 @@ extension File {
 final class Output {
     static var isTerminal: Bool { File.standardOutput.isTerminal }
 
-    /// The width of the terminal; nil if the output is none, or does not say its size.
+    /// The width of the terminal; nil if standard output is not a terminal, or its size is unknown.
     static let terminalColumns = File.standardOutput.terminalSize.flatMap { $0.columns > 0 ? $0.columns : nil }
 
     private let file = File.standardOutput

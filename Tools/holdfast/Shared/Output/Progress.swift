@@ -15,7 +15,7 @@ struct Progress {
 
     /// Starts the measurement; `total` is the final value of `done`, nil where it is unknown.
     ///
-    /// `commandStarted`, `printed`: Set if this line takes the place of that of an earlier pass.
+    /// `commandStarted`, `printed`: Set if this line replaces the line of an earlier pass.
     init(_ unit: String, total: Int64? = nil, commandStarted: UInt64? = nil, printed: UInt64 = 0) {
         (self.unit, self.total, self.printed) = (unit, total, printed)
         self.commandStarted = commandStarted ?? started
@@ -26,7 +26,7 @@ struct Progress {
         if count.isMultiple(of: 64) { noteStep(count, done: done, of: newTotal) }
     }
 
-    /// Does the same for long steps, where reading the clock each time costs little.
+    /// Like `note`, but checks the clock on every call, which suits long steps.
     mutating func noteStep(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
         guard isWanted else { return }
         let now = System.monotonicNanoseconds

@@ -21,7 +21,7 @@ func shortDuration(_ milliseconds: Double) -> String {
     }
 }
 
-/// A share as a percentage.
+/// Formats a fraction as a percentage.
 func percentText(_ share: Double) -> String {
     guard share < 99.995 else { return ">9999%" }
     let percent = max(0, share) * 100

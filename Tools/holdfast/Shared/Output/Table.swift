@@ -30,7 +30,7 @@ final class ListPrinter {
     private(set) var count = 0
 
     private static let rowsMeasured = 256
-    /// The least width to which the last column is wrapped.
+    /// The minimum width to which the last column is wrapped.
     private static let wrappedWidthMin = 22
 
     init(_ format: Format, to output: Output = Output(), style: Style = Style()) {
@@ -98,7 +98,10 @@ final class ListPrinter {
         for row in rows { try line(row) }
     }
 
-    /// Fits the table to the terminal: wraps its last column, then leaves out optional ones, and at last expands the rows.
+    /// Fits the table to the terminal's width.
+    ///
+    /// It first tries to wrap the last column, then omits optional columns, and as a last resort prints each row with
+    /// one line per column.
     private func fit() {
         shown = Array(columns.indices)
         guard let available = Output.terminalColumns, let last = shown.last else { return }
@@ -142,7 +145,7 @@ final class ListPrinter {
 }
 
 extension ClosedRange<UInt64> {
-    /// Both ends, as members of a JSON object.
+    /// The first and last position, as fields of a JSON object.
     var members: [(String, JSON)] { [("first", lowerBound.json), ("last", upperBound.json)] }
 
     /// Positions, as text for a user.

@@ -3,24 +3,23 @@ import Platform
 import StoreTools
 import TextFormats
 
-/// A store whose content does not change for its reader while this value exists.
+/// A consistent read-only view of a store, whose content does not change while this value exists.
 struct ClosedStore {
     let reader: StoreReader
     private let lock: DirectoryLock?
 
-    /// Opens the store at `path` for reading, and keeps writers out.
+    /// Opens the store at `path` for reading, and locks writers out.
     ///
-    /// If a process has the store open, this waits as long as ``WaitOption`` says.
+    /// If another process has the store open, this waits for as long as `--wait` allows.
     ///
-    /// `otherwise`: What else the caller can do while a process has the store open; the text follows "Stop it" in the
-    /// message.
+    /// `otherwise`: The user's alternative to stopping that process. It follows "Stop it" in the error message.
     init(_ path: String, otherwise: String) throws {
         // The reader is opened first, so that a directory without a store gets the right error, and no LOCK file.
         reader = try StoreReader.open(path)
         lock = try Self.lock(path, otherwise: otherwise)
     }
 
-    /// Does the same for a closed store, and holds one commit of a store or replica that is in use.
+    /// Opens a snapshot: locks a closed store, or pins one commit of a store or replica that is in use.
     init(snapshotOf given: String) throws {
         let place = StoreLocation(given)
         guard (try? place.owner()) != nil else {
@@ -35,8 +34,9 @@ struct ClosedStore {
 
     private init(_ reader: StoreReader) { (self.reader, lock) = (reader, nil) }
 
-    /// Keeps writers out of the store at `path` while the returned lock exists; nil where no process can write the
-    /// store.
+    /// Locks writers out of the store at `path` for the lifetime of the returned lock.
+    ///
+    /// Returns nil if no lock is needed because no process can write to the store.
     static func lock(_ path: String, otherwise: String) throws -> DirectoryLock? {
         let data = path + "/" + DataFile.name
         // A directory without a store gets no LOCK.
@@ -49,8 +49,8 @@ struct ClosedStore {
                 throw HoldfastError(
                     code: .inUse,
                     message:
-                        "A process has the store open (its LOCK was last written by \(Advice.owner(lastWriter))). Stop it"
-                        + otherwise
+                        "A process has the store open (its LOCK was last written by \(Advice.owner(lastWriter))). "
+                        + "Stop it" + otherwise
                 ).at(path)
             }
         } catch let error as SystemError {

@@ -7,7 +7,7 @@ import TextFormats
 
 /// A `holdfast-node` that the command line names by its URL, in place of a store.
 struct RemoteNode: ServiceConnection {
-    /// The subcommands that work on a store's files, or that need a lasting connection.
+    /// The subcommands that need a store's files or a persistent connection, and so cannot use a URL.
     private static let localVerbs = [
         "init", "load", "digest", "diff", "check", "compact", "restore", "recover", "upgrade", "replay",
         "drain", "crashtest",
@@ -29,7 +29,7 @@ struct RemoteNode: ServiceConnection {
         do throws(HoldfastError) { _ = try Self(url) } catch { throw ValidationError(error.message) }
     }
 
-    /// Takes the credentials from the environment, so that neither `ps` nor an advised command shows them.
+    /// Reads the credentials from the environment, so that they appear neither in `ps` nor in a suggested command.
     init(_ url: String) throws(HoldfastError) {
         func invalid(_ reason: String) -> HoldfastError {
             HoldfastError(code: .invalidConfiguration, message: "The node's URL cannot be used: \(reason).")
@@ -50,7 +50,7 @@ struct RemoteNode: ServiceConnection {
         (self.url, client) = (url, NodeClient(address, token: environment["HOLDFAST_TOKEN"], tls))
     }
 
-    /// The node may be one, and asking a local node for its freshness costs little.
+    /// Always true: the node may be a replica, and a read barrier is cheap on a node with a local store.
     var isReplica: Bool { true }
 
     func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage {

@@ -2,29 +2,34 @@ import Holdfast
 import Platform
 import TextFormats
 
-// A running replica keeps its newest changes in memory, and can be behind the log. So before the tool reads a replica's
-// files, it asks the replica to apply everything that was acknowledged, and to write it to them.
+// A read barrier for replicas. A running replica keeps its newest changes in memory, and can lag behind the log. Before
+// the tool reads a replica's files, it therefore asks the replica to apply every acknowledged command and to flush the
+// result to disk.
 
 /// Why the files of a running replica may lack acknowledged writes.
 struct Staleness {
     var reason: String
-    /// Whether the replica has a socket for this user, so that another attempt can succeed.
+    /// Whether a retry can succeed, which is the case if this user can reach the replica's control socket.
     var isTemporary: Bool
 
-    /// Fails a command whose `result` is kept in place of the store, such as a backup.
+    /// Fails a command whose output must be a complete copy of the store, such as a backup.
+    ///
+    /// `result`: The name of that output, for the message.
     func throwIfTemporary(_ result: String) throws {
         guard isTemporary else { return }
         throw Failure(
             .inUse,
             code: "mayLackWrites",
             "\(result) was written and can be used, but may lack the newest writes. Repeat the command when the "
-                + "replica reaches its log again."
+                + "replica has reconnected to its log."
         )
     }
 }
 
 extension StorePath {
-    /// Returns when the store's files have every acknowledged write; otherwise prints a warning, and returns the reason.
+    /// Waits until the store's files contain every acknowledged write.
+    ///
+    /// If that cannot be confirmed, this prints a warning and returns the reason.
     @discardableResult
     func waitForReplica(milliseconds: Int64 = 5000) -> Staleness? {
         guard let staleness = StoreLocation(given).updateFiles(within: milliseconds) else { return nil }
@@ -61,7 +66,7 @@ extension StoreLocation {
             _ = try client.ask(ControlMessage("look"), within: milliseconds)
             return nil
         } catch {
-            let cause = error.code == .outcomeUnknown ? "It gave no answer." : error.message
+            let cause = error.code == .outcomeUnknown ? "It did not respond." : error.message
             return Staleness(reason: "the replica could not confirm that it is up to date. \(cause)", isTemporary: true)
         }
     }

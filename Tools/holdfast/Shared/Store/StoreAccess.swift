@@ -13,12 +13,15 @@ private protocol Control: StoreReading {
     func close() async
 }
 
-/// A store that a verb changes, whether or not a service has it open.
+/// Write access to a store, whether or not a service has it open.
+///
+/// Every change is a control-protocol request, so a subcommand runs the same code in all three cases: this process
+/// opens the store itself, a service has it open and listens on its control socket, or a node serves it over HTTP.
 final class StoreAccess: StoreReading {
     let path: String
     private let control: Lock<any Control>
 
-    /// Connects to the store's service, or opens the store; waits for other processes as long as ``WaitOption`` says.
+    /// Connects to the store's service, or opens the store, waiting up to `--wait` for other processes.
     ///
     /// `endsBySignals`: Whether a signal ends the process during that wait.
     /// `isInterrupted`: Ends that wait by returning true.
@@ -33,7 +36,7 @@ final class StoreAccess: StoreReading {
 
     /// Whether this process has the store open, so that others must wait.
     var isOwn: Bool { present is LocalControl }
-    /// Whether the requests go to a control socket, whose service can be an earlier release.
+    /// Whether requests go to a control socket, where the service may be running an earlier release.
     var usesSocket: Bool { present is ServiceControl }
     var now: Timestamp { present.now }
     var codec: FrameCodec { present.codec }
@@ -54,18 +57,21 @@ final class StoreAccess: StoreReading {
         try await reaching { (control) throws(HoldfastError) in try await control.answer(request) }
     }
 
-    /// Executes a command as the controller's call for it does; `more` are other members of its request.
+    /// Executes a command like the corresponding controller method; `more` holds additional request fields.
     @discardableResult
     func execute(_ command: FailoverCommand, _ more: JSONFields = [:]) async throws(HoldfastError) -> FailoverOutcome {
-        guard var request = ControlMessage(command) else { preconditionFailure("no verb gives the command \(command)") }
+        guard var request = ControlMessage(command) else {
+            preconditionFailure("no control request exists for the command \(command)")
+        }
         request.members.all += more.all
         return try FailoverOutcome(try await answer(request))
     }
 
-    /// The entries at the head of a queue, which no other client gets from now on.
+    /// Claims a queue for this client, and returns the entries at its head.
     ///
-    /// `interrupts`: Whether the service stops sending the queue meanwhile; otherwise this throws if it sends it.
-    /// `position`: Reads ahead of the cursor, from this position on.
+    /// `interrupts`: Whether to suspend the service's own delivery of the queue. If false, this throws if the service
+    /// is delivering it.
+    /// `position`: Reads ahead of the cursor, starting at this position.
     func head(
         of region: RegionID,
         from position: UInt64? = nil,
@@ -73,8 +79,8 @@ final class StoreAccess: StoreReading {
         bytesMax: Int,
         interrupts: Bool = false
     ) async throws(HoldfastError) -> ReplayStore.Head {
-        // While another client drains the queue, the service answers without entries. It waits first, so that this
-        // client does not ask in a tight loop.
+        // While another client is draining the queue, the service responds without entries. `waitMs` delays that
+        // response, so that this client does not poll in a tight loop.
         let members: JSONFields = [
             "region": region, "from": position, "entries": entriesMax, "bytes": bytesMax, "interrupt": interrupts,
             "waitMs": interrupts || isOwn || entriesMax == 0 || position != nil ? 0 : 100,
@@ -95,7 +101,8 @@ final class StoreAccess: StoreReading {
             } catch {
                 guard error.code == .closed, control is ServiceControl, !Task.isCancelled else { throw error }
             }
-            // A service that restarts would fail if this process took the store's lock meanwhile.
+            // Wait for the service to listen again. If it is restarting and this process took the store's lock in the
+            // meantime, the restart would fail.
             let end = System.elapsedMilliseconds + WaitOption.milliseconds
             while !ControlClient.isListening(in: StoreLocation(path).socket), System.elapsedMilliseconds < end,
                 await Self.pause()
@@ -142,13 +149,13 @@ final class StoreAccess: StoreReading {
     }
 }
 
-/// Prints why a change of the lead waits.
+/// Prints what a pending failover or switchover is waiting for.
 @Sendable private func tell(_ progress: ControlMessage) {
     guard HoldfastTool.takesText, let text = try? progress.members.required("text", String.self) else { return }
     errorOutput("holdfast: waiting: \(printable(text))")
 }
 
-/// Runs `body` on a queue: the few threads that run tasks must not be blocked.
+/// Runs blocking work on a dispatch queue, so that it does not block the cooperative thread pool.
 private func onQueue<Value: Sendable>(
     _ queue: DispatchQueue,
     _ body: @escaping @Sendable () throws(HoldfastError) -> Value
@@ -195,9 +202,10 @@ private struct ServiceControl: Control {
         let (place, queue) = (StoreLocation(path), DispatchQueue(label: "holdfast.client"))
         return try await onQueue(queue) { () throws(HoldfastError) in
             var codec: FrameCodec?
-            // A busy service needs a moment, also with `--wait 0s`.
+            // Allow a busy service some time to respond, even with `--wait 0s`.
             let patience = max(WaitOption.milliseconds, 5000)
-            // Services run these two commands for hours, so they must leave the operators' connections free.
+            // Applications run these two subcommands for hours, so they must not occupy the connections that are
+            // reserved for operators.
             let isOperator = !["append", "replay"].contains(HoldfastTool.verb)
             let client = try ControlClient(in: place.socket, within: patience, isOperator: isOperator) {
                 () throws(HoldfastError) in
@@ -228,7 +236,8 @@ private struct ServiceControl: Control {
     }
 
     func close() async {
-        // The next verb may read the replica's files. If this fails, they have the change a second later.
+        // Ask the replica to flush, because the next command may read its files. If the request fails, the change
+        // reaches the files a second later anyway.
         if client.isReplica { _ = try? await answer(ControlMessage("look")) }
         client.end()
     }

@@ -44,7 +44,7 @@ struct StoreLocation: Sendable {
         }
     }
 
-    /// The error of the last send to each region, as far as the store's service knows it.
+    /// The last delivery error of each region, as reported by the store's service; empty without a service.
     func sendErrors() -> [RegionID: String] {
         let health = try? connect(within: 500)?.ask(ControlMessage("health"), within: 500)
         var errors: [RegionID: String] = [:]
@@ -56,7 +56,7 @@ struct StoreLocation: Sendable {
         return errors
     }
 
-    /// The store that a replica's directory names; nil for another directory.
+    /// The store that a replica directory's CURRENT file points to; nil for any other directory.
     private static func current(_ replica: String) -> String? {
         guard let bytes = try? File(regular: replica + "/CURRENT", 0).read(atMost: 256) else { return nil }
         let name = String(decoding: bytes, as: UTF8.self).filter { $0 != "\n" }

@@ -80,7 +80,7 @@ extension StoreView {
 }
 
 extension FailoverMachine.Snapshot {
-    /// The one region that takes local writes; nil where the rows contradict themselves.
+    /// The one region that accepts writes; nil if the stored state is inconsistent.
     var actingPrimary: RegionID? { regions.first { $0.role.isActingPrimary }?.region }
 
     /// How long a region had been silent at the last commit.
