@@ -2,7 +2,7 @@
 internal import GRPCCore
 internal import ReplayStore
 
-/// Why a request got no answer, and whether it may have been executed.
+/// Why a request failed, and whether it may have been executed.
 struct CallFailure: Error {
     /// Whether the request had an effect.
     enum Effect: Sendable {
@@ -37,7 +37,7 @@ struct CallFailure: Error {
     /// Whether a retry may succeed, at another member or later at the same one.
     let isRetryable: Bool
     let message: String
-    /// What to change, as a sentence; nil if the message does not tell.
+    /// Advice for the operator, as a sentence; nil if the cause is not known.
     var remedy: String?
 }
 
@@ -95,7 +95,7 @@ extension CallFailure {
         )
     }
 
-    /// The messages of a member that cannot answer, although another member may.
+    /// The error messages of a member that cannot serve the request, although another member may.
     ///
     /// etcd 3.4 and 3.5 send the code `unavailable` with all but the first message; 3.6 sends `failedPrecondition`.
     private static let memberFaults = [
@@ -105,7 +105,7 @@ extension CallFailure {
     /// The same failure, marked as not retryable.
     var final: Self { Self(effect: effect, reason: reason, isRetryable: false, message: message) }
 
-    /// The same failure with the message of another one, which tells the cause.
+    /// This failure with the message and the remedy of another one, which identifies the cause.
     func explained(by other: Self) -> Self {
         Self(effect: effect, reason: reason, isRetryable: isRetryable, message: other.message, remedy: other.remedy)
     }
@@ -124,10 +124,10 @@ extension CallFailure {
         return reasons.first { message.hasSuffix($0.0) }?.1 ?? .other
     }
 
-    /// Converts an error that does not come from etcd, but from the way to it.
+    /// Converts a transport error, as opposed to an error that etcd returned.
     private init(ofConnection error: RPCError, wasSent: Bool, to endpoint: Endpoint) {
         let fault = ConnectionFault(error, endpoint)
-        // The member has not begun with such a call.
+        // HTTP/2 guarantees that the server has not processed a stream that it refused.
         let isRefused = error.message.hasSuffix("refused stream).")
         let isLate = error.code == .deadlineExceeded
         self.init(

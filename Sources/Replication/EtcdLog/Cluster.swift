@@ -6,7 +6,9 @@ internal import Platform
 internal import ReplayStore
 internal import SwiftProtobuf
 
-/// The members of an etcd cluster; requests go to one of them until it stops answering.
+/// A client for an etcd cluster, with retries and failover between its members.
+///
+/// All requests go to one member until a request to it fails, and then move to the next one.
 final class Cluster: Sendable {
     private struct State {
         var members: Members
@@ -14,7 +16,7 @@ final class Cluster: Sendable {
         var isClosed = false
     }
 
-    /// The shortest and the longest pause between two rounds through all members.
+    /// The minimum and the maximum backoff between two rounds of attempts through all members.
     static let pauses = (first: Duration.milliseconds(50), last: Duration.milliseconds(400))
 
     let configuration: EtcdConfiguration
@@ -50,10 +52,10 @@ final class Cluster: Sendable {
     var current: Connection { state.withLock { $0.members.current } }
     /// Whether ``close()`` was called.
     var isClosed: Bool { state.withLock { $0.isClosed } }
-    /// The highest revision in any answer so far.
+    /// The highest revision in any response so far.
     var revisionSeen: Int64 { state.withLock { $0.revisionSeen } }
 
-    /// Records the revision of an answer, and asks for the members' addresses from time to time.
+    /// Records the revision of a response, and refreshes the member list if that is due.
     func saw(_ header: WireResponseHeader) {
         let isDue = state.withLock { state in
             state.revisionSeen = max(state.revisionSeen, header.revision)
@@ -62,21 +64,21 @@ final class Cluster: Sendable {
         if isDue { Task.here { [self] in await learnMembers(of: header.clusterID) } }
     }
 
-    /// Switches to another member than `connection`, unless another task has already done so.
+    /// Switches from `connection` to another member, unless another task has already done so.
     func moveOn(from connection: Connection, _ reason: CallFailure) {
         let next = state.withLock { $0.members.moveOn(from: connection, isUnreachable: reason.reason == .unreachable) }
         guard let next else { return }
         logging.memberChanged(from: connection.endpoint, to: next.endpoint, reason.message)
     }
 
-    /// Sends a request to one member after another until one answers, one refuses it for good, or the time is up.
+    /// Tries a request on each member in turn until it succeeds, fails permanently or times out.
     ///
     /// The request may be executed more than once, and an earlier attempt may be executed after a later one.
     ///
     /// - Parameters:
     ///   - timeout: The limit for all attempts together; nil for the configured `callTimeout`.
-    ///   - isUrgent: Whether to send the request ahead of those that wait. Lease requests need this, or the lease could
-    ///     expire.
+    ///   - isUrgent: Whether to bypass the limit on concurrent requests. Lease requests need this, because the lease
+    ///     could expire while they wait.
     ///   - body: One attempt, which throws ``CallFailure``.
     /// - Returns: The result of `body`.
     /// - Throws: ``Unanswered``.
@@ -122,10 +124,10 @@ final class Cluster: Sendable {
                 failure = CallFailure(error, wasSent: true, to: connection.endpoint)
             }
             if failure.remedy != nil { explained = failure }
-            // An attempt that has almost no time left would only hide the outcome of the others.
+            // Stop shortly before the deadline: another attempt would only time out, and hide the real error.
             let isOver = !failure.isRetryable || isClosed || Task.isCancelled || .now + pause >= deadline
             if isOver {
-                // The last attempt may have had too little time to meet the cause.
+                // The last attempt may have timed out before it ran into the real cause, so report an earlier one.
                 if failure.reason == .deadline || failure.reason == .lost, failure.remedy == nil, let explained {
                     failure = failure.explained(by: explained)
                 }
@@ -142,7 +144,7 @@ final class Cluster: Sendable {
         }
     }
 
-    /// Makes one attempt at one member; a second one if only the user's token was out of date.
+    /// Makes one attempt on one member, and repeats it once if the authentication token was stale.
     func attempt<Reply>(
         _ connection: Connection,
         _ timeout: Duration?,
@@ -166,7 +168,8 @@ final class Cluster: Sendable {
 
     /// Reads the member list from etcd, and connects to the members that the endpoints do not name.
     ///
-    /// An address can belong to another cluster, such as `localhost`. So each new member must first name this cluster.
+    /// An advertised address such as `localhost` can lead to a different cluster from here. A new member is therefore
+    /// used only after it has responded with this cluster's ID.
     private func learnMembers(of clusterID: UInt64) async {
         let timeout = configuration.attemptTimeout
         func list(_ connection: Connection) async throws -> WireMemberListResponse {
@@ -202,7 +205,7 @@ final class Cluster: Sendable {
     }
 }
 
-/// The error of a request that no member answered.
+/// The error of a request that did not succeed on any member.
 struct Unanswered: Error {
     /// The failure of the last attempt.
     let last: CallFailure

@@ -10,8 +10,8 @@ internal import Platform
 
 /// The gRPC client of one member.
 ///
-/// The client connects at the first call, and again after the connection was lost. If the member leaves all calls
-/// unanswered for a while, a new client replaces it. This also resolves the member's name again.
+/// The client connects on first use, and reconnects after a lost connection. If the member responds to no call for
+/// several seconds, the client is replaced with a new one, which also resolves the member's host name again.
 final class Connection: Sendable {
     typealias Client = GRPCClient<HTTP2ClientTransport.Posix>
 
@@ -23,15 +23,15 @@ final class Connection: Sendable {
 
     private struct State {
         var live: Live?
-        /// When the earliest call began that is unanswered, as are all calls after it.
+        /// The start of the earliest failed call since the member last responded.
         var unansweredSince: ContinuousClock.Instant?
         var patience = Connection.patience.first
         var isClosed = false
     }
 
-    /// How long calls may stay unanswered before a new client replaces the present one.
+    /// How long a member may be unresponsive before its client is replaced; the time doubles with each replacement.
     private static let patience = (first: Duration.seconds(3), last: Duration.seconds(30))
-    /// The size limit of an answer, in bytes; a page of 32 entries of 1 MiB fits.
+    /// The size limit of a response, in bytes; a page of 32 entries of 1 MiB fits.
     private static let answerBytesMax = 64 << 20
 
     let endpoint: Endpoint
@@ -45,7 +45,7 @@ final class Connection: Sendable {
         self.loop = loop
     }
 
-    /// Calls a method that answers with one message.
+    /// Calls a unary method.
     ///
     /// - Throws: ``CallFailure``.
     func call<Request: Message, Reply: Message>(
@@ -67,9 +67,9 @@ final class Connection: Sendable {
         }
     }
 
-    /// Calls a method, and passes the messages of its answer to `body`; the call ends when `body` returns.
+    /// Calls a streaming method, and passes the response stream to `body`; the call ends when `body` returns.
     ///
-    /// The request stays open until then, because a proxy may end the answer when the request ends.
+    /// The request stream stays open until then, because a proxy may close the response stream when the request ends.
     ///
     /// - Throws: ``CallFailure``, or a `HoldfastError` that `body` throws.
     func stream<Request: Message, Reply: Message, Result: Sendable>(
@@ -138,9 +138,10 @@ final class Connection: Sendable {
         }
     }
 
-    /// Replaces a client whose member has answered nothing for too long.
+    /// Records a call that got no response, and replaces the client if the member has been unresponsive for too long.
     ///
-    /// Its calls go on, because one of them may wait for a long task of the member, such as a defragmentation.
+    /// The old client shuts down gracefully, because one of its calls may be waiting for a slow operation such as a
+    /// defragmentation.
     private func unanswered(_ live: Live, since began: ContinuousClock.Instant) {
         let isOver = state.withLock { state in
             guard state.live?.client === live.client else { return false }
@@ -181,7 +182,8 @@ final class Connection: Sendable {
             target: target,
             transportSecurity: try tls?.security() ?? .plaintext,
             config: .defaults { config in
-                // Proposals share entries, so few messages are sent at a time, and each would wait for 0.1 ms.
+                // Proposals are already batched into entries, so coalescing flushes would only delay each message by
+                // 0.1 ms.
                 config.connection.flushCoalescing = nil
                 // Connect within a second to a member that comes back. The library's default of up to 2 minutes is
                 // meant for distant servers.
@@ -196,14 +198,14 @@ final class Connection: Sendable {
     private static func options(_ timeout: Duration?) -> CallOptions {
         var options = CallOptions.defaults
         options.timeout = timeout
-        // The library also applies the limit for requests to answers.
+        // The gRPC library applies the request size limit to responses too.
         options.maxRequestMessageBytes = answerBytesMax
         options.maxResponseMessageBytes = answerBytesMax
         return options
     }
 }
 
-/// The messages of an answer.
+/// The messages of a response stream.
 typealias Answers<Reply: Message> = RPCAsyncSequence<Reply, any Error>
 
 /// Whether a request has been handed to a connection.

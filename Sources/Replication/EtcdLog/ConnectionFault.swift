@@ -4,7 +4,7 @@ internal import Glibc
 internal import NIOCore
 internal import NIOSSL
 
-/// Why calls do not reach a member, and what to change.
+/// A diagnosis of why a member cannot be reached, with advice for the operator.
 struct ConnectionFault: Sendable {
     /// The cause, as a sentence without its full stop; it names the endpoint.
     let cause: String
@@ -23,7 +23,7 @@ struct ConnectionFault: Sendable {
     /// Finds the cause of an error; nil if the error says nothing about the connection.
     init?(_ error: RPCError, _ endpoint: Endpoint) {
         let causes = Array(sequence(first: error as any Error) { ($0 as? RPCError)?.cause }.prefix(8))
-        // The innermost cause is the most exact one.
+        // The innermost cause is the most specific.
         guard let found = causes.compactMap({ Self.find($0, endpoint) }).last else { return nil }
         self = found
     }
@@ -115,7 +115,7 @@ struct ConnectionFault: Sendable {
         return Self("TLS with \(endpoint) fails: \(text)", "Check tls (--authority, --certificate, --key).")
     }
 
-    /// Recognizes the messages of the gRPC library that have no typed cause.
+    /// Recognises the messages of the gRPC library that have no typed cause.
     private static func library(_ message: String, _ endpoint: Endpoint) -> Self? {
         if message.contains("Couldn't resolve address") {
             return Self(

@@ -3,7 +3,7 @@ internal import ReplayStore
 
 /// A member's address.
 struct Endpoint: Sendable, Hashable, CustomStringConvertible {
-    /// The form of the host, which decides how its address is found.
+    /// The form of the host, which determines how it is resolved.
     enum Kind: Sendable, Hashable {
         case ipv4
         case ipv6

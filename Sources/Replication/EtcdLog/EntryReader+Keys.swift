@@ -5,11 +5,11 @@ internal import RaftApply
 internal import SwiftProtobuf
 
 extension EntryReader {
-    /// How many keys one request lists; few, because etcd also reads their values.
+    /// The page size for listing keys, which is small because etcd reads the values even if it returns only the keys.
     static let keysAtOnce: Int64 = 256
-    /// How many entries one request fetches; 32 of the largest ones have 32 MiB, which fits in one answer.
+    /// The number of entries per request; 32 entries of the maximum size take 32 MiB, which fits in one response.
     private static let entriesAtOnce = 32
-    /// How many times `entriesAtOnce` entries are fetched together while entries are small.
+    /// The size of a batch, in multiples of `entriesAtOnce`, as long as the entries are small.
     private static let requestsAtOnce = 4
     /// After a batch of more bytes than this, the next batch has only `entriesAtOnce` entries.
     private static let shortBytesMax = 4 << 20

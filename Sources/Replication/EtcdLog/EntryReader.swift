@@ -7,7 +7,10 @@ internal import RaftApply
 internal import ReplayStore
 internal import SwiftProtobuf
 
-/// Reads the log for one iterator: with watches, or from the keys if etcd has compacted the revisions.
+/// Reads the log for one iterator.
+///
+/// It normally follows an etcd watch, and resumes after the last delivered entry whenever the watch fails. If etcd has
+/// compacted the revisions that the watch needs, it catches up by reading the entries' keys directly.
 struct EntryReader: Sendable {
     /// The progress of the reader, shared by the watch and the task that monitors it.
     struct Progress {
@@ -15,13 +18,14 @@ struct EntryReader: Sendable {
         var last: UInt64
         /// The last delivered entry; nil before the first.
         ///
-        /// Keeping it costs less than hashing each command.
+        /// A new watch must start with this same entry, which detects a log that was restored or recreated. Keeping the
+        /// entry costs less than hashing each command.
         var entry: LogEntry?
         /// How many messages the watches have received.
         var messages = 0
         /// Whether etcd denied permission for the previous watch; etcd also does so if the token has expired.
         var wasForbidden = false
-        /// The ID of the cluster that answered first.
+        /// The cluster ID in the first response.
         var clusterID: UInt64?
     }
 
@@ -81,7 +85,7 @@ struct EntryReader: Sendable {
     /// - Throws: `HoldfastError` with `logWentBack`; ``CallFailure``.
     @discardableResult
     private func look(_ connection: Connection) async throws -> UInt64 {
-        // Read the progress first: entries can be delivered while the request is under way.
+        // Read the progress first: entries can be delivered while the request is in flight.
         let before = progress.withLock { (last: $0.last, entry: $0.entry?.index ?? 0) }
         let request = WireRangeRequest.with {
             $0.key = Data(log.keys.head.bytes)
@@ -101,7 +105,7 @@ struct EntryReader: Sendable {
             )
         }
         let head = reply.kvs.first.map { UInt64(max($0.modRevision, 0)) } ?? 0
-        // Reports also raise the revision, so the revision alone does not show that entries are missing.
+        // Members' reports also advance the revision, so the revision alone cannot reveal that entries are missing.
         guard head >= before.entry else {
             throw Self.wentBack("the log ends at entry \(head), but entry \(before.entry) was read")
         }
@@ -115,7 +119,7 @@ struct EntryReader: Sendable {
         )
     }
 
-    /// Throws `logWentBack` if the answer comes from another cluster than the first answer.
+    /// Throws `logWentBack` if the response comes from a different cluster than the first response did.
     private func checkCluster(_ header: WireResponseHeader) throws {
         let cluster = progress.withLock { progress in
             progress.clusterID = progress.clusterID ?? header.clusterID
@@ -187,7 +191,7 @@ struct EntryReader: Sendable {
         return .failed(CallFailure(effect: .unknown, reason: .other, isRetryable: true, message: "The watch ended."))
     }
 
-    /// The failure for the reason with which a member ended a watch.
+    /// Converts the reason that a member gave for cancelling a watch into a failure.
     private func refusal(_ reason: String) -> CallFailure {
         let isForbidden = reason.hasSuffix("permission denied")
         let wasForbidden = progress.withLock { progress in
@@ -212,7 +216,7 @@ struct EntryReader: Sendable {
         }
     }
 
-    /// Monitors a silent watch; returns if its member does not answer, or has not sent later entries.
+    /// Monitors an idle watch, and returns if its member is unresponsive or has failed to send committed entries.
     private func lookAfter(_ connection: Connection) async throws -> CallFailure {
         var messages = -1
         var isBehind = false
@@ -231,7 +235,7 @@ struct EntryReader: Sendable {
             } catch let error as CallFailure {
                 return error
             }
-            // The first time, the entry may still be on its way.
+            // Fail only if the watch is behind in two consecutive checks: at the first, the entry may be in transit.
             let wasBehind = isBehind
             isBehind = head > last
             if wasBehind, isBehind, progress.withLock({ $0.messages }) == now, !handoff.isFull {

@@ -36,7 +36,8 @@ extension EtcdLog: NewLog {
                     "This restore was started on a different etcd cluster. Use that one, or choose a new directory."
             )
         }
-        // A reader looks at the key `trimmed` only if etcd has compacted the revision at which its watch would start.
+        // A reader checks the key `trimmed` only if etcd has compacted the revision at which its watch would start.
+        // This write advances the revision, so that etcd can be compacted beyond `index` below.
         let revision = try await update(keys.new) { _ in Election.bytes(.random(in: 0...(.max))) }.header.revision
         precondition(revision > index, "a put has at least revision 2")
         let id = SessionID(index: Self.number(identity[8..<16]), nonce: Self.number(identity[16...]))

@@ -55,14 +55,14 @@ extension EtcdLog {
                 if let held = try await stand(name) { return held }
                 continue
             }
-            // After an outage, etcd restarts each lease with its full length. So revoke this process's old lease, and
-            // do not wait for it.
+            // After an outage, etcd resets every lease to its full TTL. Revoke this process's old lease instead of
+            // waiting for it to expire.
             if key.lease == unrevoked.withLock({ $0 }), await revoke(key.lease) { continue }
             await leaderChanges(after: look.header.revision)
         }
     }
 
-    /// Puts the election's key if it does not exist; nil if another member was faster, or if the lease expired.
+    /// Tries to win the election by creating its key; nil if another member was faster, or if the lease expired.
     private func stand(_ name: String) async throws -> Held? {
         let begun = ContinuousClock.now
         // This process chooses the ID of the lease, so that a retry finds the lease of the first attempt.
@@ -196,7 +196,7 @@ extension EtcdLog {
             $0.createRequest.key = Data(keys.leader.bytes)
             $0.createRequest.startRevision = revision + 1
         }
-        // The timeout also ends a watch that its member has lost.
+        // The timeout also recovers from a watch that the member has silently dropped.
         let timeout = Duration.seconds(cluster.configuration.leaseSeconds)
         do {
             try await cluster.attempt(connection, timeout, needsLeader: true) { connection, call in

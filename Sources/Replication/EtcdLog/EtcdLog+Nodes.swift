@@ -21,7 +21,7 @@ package struct NodeRecord: Codable, Sendable, Hashable {
 
 /// The keys `node/<name>`, which record the process that runs each replica.
 extension EtcdLog {
-    /// The name of the member that leads; nil while none does.
+    /// The name of the leader; nil if there is none.
     ///
     /// - Throws: `HoldfastError` with `logUnavailable`.
     package func leader() async throws(HoldfastError) -> String? {
@@ -35,7 +35,7 @@ extension EtcdLog {
         try await read(nodeKey(name)).kvs.first.flatMap { Self.node(Array($0.value)) }
     }
 
-    /// Registers the process that runs a replica, if the registered one is still `present`.
+    /// Registers the process that runs a replica with a compare-and-swap, which expects the current record `present`.
     ///
     /// - Returns: Whether the key has the value `record` afterwards.
     /// - Throws: `HoldfastError`, with `logUnavailable` or `outcomeUnknown`; `invalidConfiguration` for an invalid

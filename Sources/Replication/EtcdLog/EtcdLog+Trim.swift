@@ -6,7 +6,7 @@ public import ReplayStore
 internal import SwiftProtobuf
 
 extension EtcdLog {
-    /// The most keys that one transaction deletes; few, because etcd reads each of them to compare it.
+    /// The maximum number of keys per deletion, which is small because etcd reads each key to check its revision.
     private static let keysAtOnce: Int64 = 128
     /// How long a member may take to defragment.
     private static let defragmentTimeout = Duration.seconds(300)

@@ -10,11 +10,11 @@ extension EtcdLog {
         (cluster.configuration.endpoints, cluster.configuration.prefix)
     }
 
-    /// Returns if etcd takes writes now.
+    /// Checks that etcd currently accepts writes.
     ///
-    /// Reads can go on while it refuses each write, for example when its space is used up. So this sends a transaction
-    /// that could write, although its condition never holds: it needs everything that a write needs, and changes
-    /// nothing.
+    /// etcd can serve reads while it rejects all writes, for example when its quota is exhausted. This probe is a
+    /// transaction that contains a write behind a condition that is never true. etcd treats it as a write, but it
+    /// changes nothing.
     ///
     /// - Throws: `HoldfastError` with `logUnavailable`, and the reason.
     package func checkWrites() async throws(HoldfastError) {

@@ -8,7 +8,7 @@ struct EtcdLogging: Sendable {
     private let changes = LogThrottle()
     private let refusals = LogThrottle()
 
-    /// Logs a change of the member, but not each one.
+    /// Logs a switch to another member, with rate limiting.
     ///
     /// During an outage, each call tries several members per second.
     func memberChanged(from old: Endpoint, to new: Endpoint, _ reason: String) {
@@ -22,7 +22,7 @@ struct EtcdLogging: Sendable {
         )
     }
 
-    /// Logs that etcd takes no writes, although it may still answer reads.
+    /// Logs that etcd is rejecting writes, although it may still serve reads.
     func writeRefused(_ advice: String) {
         guard refusals.admit() != nil else { return }
         logger.error(

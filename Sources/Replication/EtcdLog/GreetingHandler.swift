@@ -1,9 +1,9 @@
 #if Etcd
 internal import NIOCore
 
-/// Looks at the first bytes that a server sends.
+/// Inspects the first bytes from a server, to diagnose an endpoint that is not etcd.
 ///
-/// If the server is not a member of etcd, the library only reports a broken protocol, or waits forever.
+/// Without this handler, the gRPC library would report only a protocol error, or wait forever.
 final class GreetingHandler: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -14,7 +14,7 @@ final class GreetingHandler: ChannelInboundHandler {
         case speaksHTTP1
     }
 
-    /// How long a server may take for its first bytes.
+    /// How long a server may take to send its first bytes.
     static let timeout = TimeAmount.seconds(10)
 
     private var timer: Scheduled<Void>?

@@ -1,12 +1,12 @@
 #if Etcd
 internal import Platform
 
-/// Hands elements from one task to another.
+/// A channel from one task to another, which buffers one element and applies backpressure.
 ///
-/// At most one element waits for the receiving task. Later elements are joined to it if possible. Otherwise the sending
-/// task waits, so that unread entries stay in etcd.
+/// If the buffer is full, a new element is merged into the buffered one where possible. Otherwise the sender is
+/// suspended, so that unread entries stay in etcd instead of accumulating in memory.
 final class Handoff<Element: Sendable>: Sendable {
-    /// Joins a later element to an earlier one; nil if they must stay separate.
+    /// Merges a later element into an earlier one; nil if they must stay separate.
     typealias Join = @Sendable (_ earlier: Element, _ later: Element) -> Element?
 
     private struct State {
@@ -27,10 +27,10 @@ final class Handoff<Element: Sendable>: Sendable {
 
     init(joining join: @escaping Join = { _, _ in nil }) { self.join = join }
 
-    /// Whether an element waits for the receiving task.
+    /// Whether an element is buffered.
     var isFull: Bool { state.withLock { $0.ahead != nil } }
 
-    /// Passes on an element; returns once it was taken, or waits alone or joined to another.
+    /// Sends an element, and returns once it has been received, buffered or merged into the buffered element.
     ///
     /// - Throws: `CancellationError` when the task is cancelled; the element will not be taken.
     func give(_ element: Element) async throws {
@@ -59,7 +59,7 @@ final class Handoff<Element: Sendable>: Sendable {
         }
     }
 
-    /// Returns when no element waits for the receiving task.
+    /// Waits until the buffer is empty.
     private func waitForRoom() async throws {
         try await withTaskCancellationHandler {
             try await withCheckedThrowingContinuation { (giver: CheckedContinuation<Void, any Error>) in
@@ -81,7 +81,7 @@ final class Handoff<Element: Sendable>: Sendable {
         }
     }
 
-    /// Ends the sequence: after the waiting element, ``take()`` returns nil or throws the error.
+    /// Ends the sequence: after the buffered element, ``take()`` returns nil or throws the error.
     func end(_ end: Result<Void, any Error> = .success(())) {
         let (giver, taker) = state.withLock { state in
             if state.end == nil { state.end = end }

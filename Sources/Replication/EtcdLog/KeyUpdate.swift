@@ -3,19 +3,19 @@ internal import EtcdProtocol
 internal import ReplayStore
 internal import SwiftProtobuf
 
-/// The value of a key after an update, and the header of the last answer.
+/// The value of a key after an update, and the header of the last response.
 struct KeptValue: Sendable {
     let value: [UInt8]
     let header: WireResponseHeader
 }
 
 extension EtcdLog {
-    /// How often an update starts again because others have changed the key between its read and its write.
+    /// The maximum number of attempts for an update that conflicts with concurrent changes to the key.
     private static let roundsMax = 64
 
-    /// Replaces the value of a key: reads it, then writes the new value if nobody has changed the key since.
+    /// Updates a key with a compare-and-swap on its revision, and retries after a conflict.
     ///
-    /// So a request that was delayed on its way cannot undo a later change.
+    /// The comparison also prevents a request that was delayed in transit from overwriting a later change.
     ///
     /// - Parameters:
     ///   - key: The key.
@@ -47,8 +47,8 @@ extension EtcdLog {
                 guard error.last.reason == .noSpace, !error.mayHaveLandedBefore else {
                     throw isWrite ? error.ofWrite : error.ofRead
                 }
-                // etcd also reports NOSPACE for the transaction that it has executed with the last bytes. So read the
-                // value.
+                // etcd also returns NOSPACE for the transaction that exhausted the quota, although it executed it. Read
+                // the value to find out which case this is.
                 let after = try await self.read(key)
                 guard let kept = after.kvs.first, Array(kept.value) == value else { throw error.last.unavailable }
                 return KeptValue(value: value, header: after.header)

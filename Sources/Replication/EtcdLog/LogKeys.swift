@@ -6,13 +6,13 @@ internal import RaftApply
 /// The numbers of an entry's key are hexadecimal, with a fixed number of digits.
 ///
 /// - `log/<session>/<sequence>/<part>`: an entry.
-/// - `head`: put with each entry.
+/// - `head`: written with each entry, so that its revision is the last index.
 /// - `trimmed`: the highest index whose entries may have been deleted.
 /// - `log-id`: random bytes, drawn when the log was created.
 /// - `member/<name>`: a member's report.
 /// - `snapshot`: the manifest of the newest snapshot.
-/// - `leader`: the name of the leading member.
-/// - `new`: exists for a moment before a log is created from a store.
+/// - `leader`: the name of the leader.
+/// - `new`: exists briefly while a log is being created from a store.
 /// - `write-test`: never put; see ``EtcdLog/checkWrites()``.
 struct LogKeys: Sendable {
     private let prefix: String
@@ -27,9 +27,9 @@ struct LogKeys: Sendable {
     var logID: Key { key("log-id") }
     /// The newest snapshot's manifest.
     var snapshot: Key { key("snapshot") }
-    /// The name of the leading member; etcd deletes the key with the leader's lease.
+    /// The name of the leader; etcd deletes the key when the leader's lease ends.
     var leader: Key { key("leader") }
-    /// Named by transactions that only find out whether etcd takes writes.
+    /// The key in the transactions that probe whether etcd accepts writes.
     var writeTest: Key { key("write-test") }
     /// Put and deleted to raise etcd's revision.
     var new: Key { key("new") }

@@ -1,21 +1,22 @@
 #if Etcd
 /// The connections to etcd's members, and the one in use.
 ///
-/// Those to the configured endpoints come first. The others belong to members that etcd has named since. They are used
-/// once no configured endpoint can be reached, for example because all members have been replaced.
+/// The configured endpoints are preferred. The other connections lead to members that were discovered through etcd's
+/// member list. They are used only if no configured endpoint is reachable, for example because all the original members
+/// have been replaced.
 struct Members: Sendable {
     private struct Member: Sendable {
         let connection: Connection
         let isConfigured: Bool
-        /// The number of its last failure; 0 before the first.
+        /// The value of the counter `failures` at this member's last failure; 0 if it has never failed.
         var failure = 0
         /// Whether the last failure was that no connection could be made.
         var isUnreachable = false
     }
 
-    /// How often to ask for the members' addresses.
+    /// The interval between refreshes of the member list.
     private static let learnEvery = Duration.seconds(5)
-    /// How often to try an address that does not lead to a member.
+    /// The maximum number of attempts to connect to a discovered address.
     ///
     /// Some members can only be reached from their own network.
     private static let triesMax = 5
@@ -23,7 +24,7 @@ struct Members: Sendable {
     private(set) var current: Connection
     private var members: [Member]
     private var failures = 0
-    /// How often each address that etcd names was tried.
+    /// The number of attempts for each discovered address.
     private var tries: [Endpoint: Int] = [:]
     private var learnAt = ContinuousClock.now
 
@@ -34,9 +35,9 @@ struct Members: Sendable {
 
     var all: [Connection] { members.map(\.connection) }
 
-    /// Records a failure of `connection`, and switches from it to the member that has not failed for the longest time.
+    /// Records a failure of `connection`, and switches to the member that failed least recently.
     ///
-    /// - Returns: The next member; nil if another one than `connection` is in use, or if there is no other.
+    /// - Returns: The next member; nil if `connection` is no longer in use, or if there is no alternative.
     mutating func moveOn(from connection: Connection, isUnreachable: Bool) -> Connection? {
         guard let index = members.firstIndex(where: { $0.connection === connection }) else { return nil }
         failures += 1
@@ -47,13 +48,13 @@ struct Members: Sendable {
         let next = members.filter { $0.isConfigured || isLost }.min { $0.failure < $1.failure }
         guard let next, next.connection !== connection else { return nil }
         current = next.connection
-        // The member may have been replaced.
+        // The failed member may have been replaced, so refresh the member list soon.
         learnAt = .now
         tries = [:]
         return current
     }
 
-    /// Whether it is time to ask for the members' addresses; true for one caller.
+    /// Whether the member list is due for a refresh; returns true to only one caller per interval.
     mutating func mustLearn() -> Bool {
         guard ContinuousClock.now >= learnAt else { return false }
         learnAt = ContinuousClock.now + Self.learnEvery
@@ -62,7 +63,7 @@ struct Members: Sendable {
 
     /// Removes the members that are not among `endpoints`, except for the configured ones and the one in use.
     ///
-    /// - Returns: The removed connections, and those endpoints to which a connection is to be tried.
+    /// - Returns: The removed connections, and the endpoints that the caller should try to connect to.
     mutating func change(to endpoints: Set<Endpoint>) -> (removed: [Connection], missing: Set<Endpoint>) {
         let gone = members.filter {
             !$0.isConfigured && !endpoints.contains($0.connection.endpoint) && $0.connection !== current
@@ -75,7 +76,7 @@ struct Members: Sendable {
     }
 
     mutating func add(_ connection: Connection) {
-        // The configured ones that have not failed lately come before it.
+        // Rank it behind the configured members that have not failed recently.
         members.append(Member(connection: connection, isConfigured: false, failure: failures))
     }
 }

@@ -1,11 +1,12 @@
 #if Etcd
 internal import NIOCore
 
-/// Takes the PINGs of a member out of the bytes that it sends, and answers them late.
+/// Intercepts a member's HTTP/2 PING frames, and acknowledges them after a delay.
 ///
-/// etcd sends a PING with a request that it reads, to estimate the bandwidth, unless an earlier one is not answered
-/// yet. The gRPC library takes 200 PINGs in 30 seconds for an attack, and ends the connection. It has no setting for
-/// that, and etcd has none that stops the PINGs.
+/// To estimate the bandwidth, etcd sends a PING whenever it reads a request and has no PING outstanding. The gRPC
+/// library treats 200 PINGs in 30 seconds as a flood, and closes the connection. Neither side can be configured to
+/// avoid this, so this decoder hides the PINGs from the library, and limits their rate by delaying each
+/// acknowledgement.
 struct PingDecoder: ByteToMessageDecoder {
     typealias InboundOut = ByteBuffer
 
@@ -14,7 +15,7 @@ struct PingDecoder: ByteToMessageDecoder {
     private static let pingType: UInt8 = 6
     private static let acknowledged: UInt8 = 1
 
-    /// Passes on one frame, or answers it if it is a PING.
+    /// Forwards one frame, or schedules an acknowledgement if it is a PING.
     func decode(context: ChannelHandlerContext, buffer: inout ByteBuffer) -> DecodingState {
         let start = buffer.readerIndex
         guard let length = buffer.getInteger(at: start, as: UInt32.self).map({ Int($0 >> 8) }),

@@ -5,13 +5,14 @@ internal import Platform
 
 /// Prepares each new socket of a member's gRPC client.
 final class SocketSetup: Sendable {
-    /// How long a connection may take.
+    /// The timeout for establishing a TCP connection.
     ///
-    /// It is short because the system repeats the first packet of a connection ever more rarely.
+    /// It is short because the kernel retransmits a SYN with exponential backoff, so a new attempt reaches a recovered
+    /// member sooner.
     private static let connectTimeout = TimeAmount.seconds(2)
-    /// The shortest time between the beginnings of two connections.
+    /// The minimum interval between two connection attempts.
     ///
-    /// The library itself waits after a failed connection, but not after one that ended when it was ready.
+    /// The gRPC library backs off after a failed attempt, but not after an established connection has closed.
     private static let pause = TimeAmount.milliseconds(100)
 
     private let next = Lock(NIODeadline.now())

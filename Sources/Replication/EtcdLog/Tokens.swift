@@ -2,7 +2,7 @@
 internal import EtcdProtocol
 internal import SwiftProtobuf
 
-/// A user's authentication token, shared by all calls because etcd makes each check of a password slow on purpose.
+/// Caches the user's authentication token for all calls, because etcd's password check is deliberately slow.
 actor Tokens {
     private let credentials: EtcdConfiguration.Credentials
     private var known: String?

@@ -15,7 +15,7 @@ public final class ManualTime: TimeSource {
         var nextSleeper: UInt64 = 0
     }
     private let reading: Lock<Reading>
-    /// A boot identity of its own, so that a store that is opened with another clock sees a restart of the machine.
+    /// A random boot identity, so that reopening a store with another clock simulates a reboot.
     public let bootIdentity: String? = "manual \(UInt64.random(in: 0...(.max)))"
 
     /// Creates a clock that shows `wallMilliseconds` since 1970 UTC.

@@ -1,6 +1,6 @@
 package import Holdfast
 
-/// Makes writes that depend only on a seed and their sequence, so that a test can compare them without storing them.
+/// Generates writes from a seed and a sequence number, so that a test can verify them without storing them.
 package struct WriteSource: Sendable, Hashable {
     package var seed: UInt64
     package var origin: RegionID
@@ -12,8 +12,9 @@ package struct WriteSource: Sendable, Hashable {
         self.incarnation = incarnation
     }
 
-    /// The write with this sequence: one of a few keys, and a value that is mostly small, sometimes empty, large or a
-    /// removal.
+    /// The write with this sequence number.
+    ///
+    /// Keys come from a small set. Most values are small, but some are empty or large, and some writes are deletions.
     package func write(_ sequence: UInt64) -> OutstandingWrite {
         var random = SplitMix64(seed: seed &+ sequence &* 0xD134_2543_DE82_EF95)
         let bits = random.next()

@@ -54,11 +54,11 @@ public final class MemoryLog: ReplicatedLog {
         var isReachable = true
         var refusesTrims = false
         var holdsDeliveries = false
-        /// Proposals to add later, after `after` other ones.
+        /// Delayed proposals, each of which is added after `after` other proposals.
         var late: [(after: Int, id: ProposalID, command: [UInt8])] = []
         var waiting: [UInt64: CheckedContinuation<Void, Never>] = [:]
         var nextWaiter: UInt64 = 0
-        /// Rises with each change, so that a task that reads the state and then waits misses no change.
+        /// Incremented on every change, so that a task that reads the state and then waits cannot miss a wake-up.
         var version: UInt64 = 0
     }
 

@@ -11,7 +11,7 @@ internal import StoreTools
 /// - Received writes have the issued bytes, in the order of the appends. If a call was issued after another one had
 ///   returned, its writes come after those of the other call.
 /// - The writes of one call are neighbours, in the order of the call. They are all in each region of the call, or none
-///   is in any, even if the caller got no answer.
+///   is in any, even if the caller got no response.
 /// - Only writes that were in flight are received twice.
 /// - No write appears that was not issued.
 /// - For each region, accepted = queued + acknowledged + drained + dropped + dead + lost, and each counter equals the
@@ -52,15 +52,15 @@ public struct ConservationOracle: Sendable {
     private struct OpenCall {
         var regions: [RegionID]
         var sequences: Range<UInt64>
-        /// The regions that have not answered.
+        /// The regions for which no receipt has been recorded.
         var unanswered: [RegionID]
     }
 
-    /// Calls without an answer, by number.
+    /// Calls that have not returned, by number.
     private var open: [UInt64: OpenCall] = [:]
-    /// Calls that were answered with duplicates, because an earlier attempt had queued them.
+    /// Calls whose receipts reported duplicates, because an earlier attempt had queued their writes.
     ///
-    /// The next comparison checks once more what that attempt left.
+    /// The next comparison verifies that the earlier attempt was atomic.
     private var repeated: [UInt64: OpenCall] = [:]
     private var nextCall: UInt64 = 1
     private var nextSequence: UInt64 = 1
@@ -147,7 +147,7 @@ public struct ConservationOracle: Sendable {
 
     // MARK: Results
 
-    /// Calls of `append` that got no answer, and can be repeated.
+    /// Calls of `append` that got no response, and can be retried.
     public var unansweredCalls: [Call] {
         open.sorted { $0.key < $1.key }.map { number, call in
             Call(number: number, regions: call.unanswered, writes: call.sequences.map(source.write))
@@ -193,7 +193,7 @@ public struct ConservationOracle: Sendable {
         return violations.all
     }
 
-    /// Checks that a call in flight left all of its writes in each of its regions, or none in any.
+    /// Checks that an interrupted append was atomic: either all its writes are in all its regions, or none is in any.
     private mutating func judge(_ call: OpenCall, in contents: [RegionID: QueueContents]) {
         var somewhere = call.regions.first { !call.unanswered.contains($0) }
         var nowhere: [RegionID] = []

@@ -56,11 +56,11 @@ public struct ConservationViolation: Sendable, Hashable, CustomStringConvertible
     }
 }
 
-/// Collects violations: merges neighbours of one kind, and only counts those above a limit.
+/// Collects violations, merges those of one kind at adjacent positions, and discards any beyond a limit.
 struct ConservationViolations: Sendable {
     private(set) var all: [ConservationViolation] = []
 
-    /// The most violations that are kept.
+    /// The maximum number of violations to keep.
     private static let countMax = 200
 
     mutating func add(

@@ -40,8 +40,8 @@ enum ControllerCall: Sendable {
 
     /// Predicts the state of `controller` after the call, and the call's events; no other call may run meanwhile.
     ///
-    /// The prediction comes from the failover machine, a value that does not depend on the store. So the test notices a
-    /// store that loses a part of the state.
+    /// The prediction comes from `FailoverMachine`, a value that is independent of the store, so the test detects a
+    /// store that loses part of the state.
     func forecast(
         _ controller: RegionFailoverController
     ) async throws(HoldfastError) -> (before: ControllerPromise, after: ControllerPromise, words: [String]) {

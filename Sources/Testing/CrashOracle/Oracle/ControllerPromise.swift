@@ -4,7 +4,7 @@ private import ReplayStore
 
 /// The controller's own state: everything that its calls change, except for entries.
 ///
-/// It has the epoch, regions, roles, states, limits and pauses in one text, which can only be compared.
+/// The epoch, regions, roles, states, limits and pauses are encoded in one string, which is only tested for equality.
 package struct ControllerPromise: Sendable, Hashable {
     /// The settings of a queue that calls can change.
     struct Settings: Sendable, Hashable {
@@ -59,7 +59,7 @@ package struct ControllerPromise: Sendable, Hashable {
         [RegionID: Settings](uniqueKeysWithValues: queues.map { ($0.region, Settings($0)) })
     }
 
-    /// The events of calls, as one word each, without their times.
+    /// Encodes each event as a token without spaces, and without its timestamp.
     ///
     /// It leaves out events that no call causes: those of a queue that becomes empty or drops entries.
     package static func words(_ events: [FailoverEvent]) -> [String] {
@@ -83,7 +83,7 @@ package struct ControllerPromise: Sendable, Hashable {
 /// The controller's state in a store.
 struct StoredController: Sendable {
     var promise: ControllerPromise
-    /// The events of calls that the history still has.
+    /// The encoded events that the history still retains.
     var words: [String]
     /// Whether the history still has every event.
     var isWhole: Bool
@@ -112,7 +112,7 @@ extension StoredController {
         }
     }
 
-    /// Whether the history equals `all`, except for older events that it has no room for.
+    /// Whether the history equals `all`, apart from older events that were evicted because it was full.
     func has(_ all: [String]) -> Bool {
         isWhole ? words == all : isFull && words.count <= all.count && words[...] == all.suffix(words.count)
     }
@@ -120,7 +120,7 @@ extension StoredController {
 
 /// The controller state that a ``CrashVerifier`` expects in the store.
 struct ControllerAccount: Sendable {
-    /// A call in flight, which may have happened or not.
+    /// A call in flight, which may or may not have taken effect.
     private struct Call: Sendable {
         var after: ControllerPromise
         var words: [String]
@@ -136,7 +136,8 @@ struct ControllerAccount: Sendable {
     mutating func apply(_ event: CrashEvent) {
         switch event {
         case .controlling(let before, let after, let words):
-            // The call is from an earlier life, and no comparison with the store has decided whether it happened.
+            // A call from an earlier process is still unresolved. If the new call starts from the state that it
+            // predicted, it took effect.
             if let call = underway, call.after == before { end(call) }
             if let known { expect(known, before, "before a call, and no call was made since") }
             known = before

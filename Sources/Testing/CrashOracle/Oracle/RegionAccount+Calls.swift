@@ -1,8 +1,8 @@
 import Holdfast
 
-/// What an unanswered call of `append` left in one region.
+/// What an interrupted call of `append` left in one region.
 enum CallTrace: Sendable {
-    /// Some of its writes have, or had, a position: then all of them must.
+    /// At least one of its writes was assigned a position, so all of them must have been.
     case found
     /// It left nothing.
     case nothing
@@ -11,8 +11,7 @@ enum CallTrace: Sendable {
 }
 
 extension RegionAccount {
-    /// Finds the writes of a call, and checks that all are at neighbouring positions in the order of the call, or none
-    /// is there.
+    /// Checks that the writes of a call are either all absent, or at consecutive positions in the order of the call.
     ///
     /// Call it after ``compare(_:_:)``, which finds the position of each write.
     func trace(of sequences: Range<UInt64>, _ violations: inout ConservationViolations) -> CallTrace {
@@ -44,7 +43,7 @@ extension RegionAccount {
         position > 0 && position < UInt64(places.count) && places[Int(position)].sequence == 0
     }
 
-    /// Whether there is a run of such positions that is long enough for the call, where the call may have been.
+    /// Whether the call could fit into a run of positions whose writes the test never saw.
     private func mayHaveLeft(_ sequences: Range<UInt64>) -> Bool {
         guard !sequences.isEmpty else { return true }
         var run = 0

@@ -1,6 +1,6 @@
 import Holdfast
 
-/// The recorded steps of the writes for one region, for a ``ConservationOracle``.
+/// The expected history of one region's queue, which a ``ConservationOracle`` compares with the store.
 struct RegionAccount: Sendable {
     /// What is known of a write.
     struct Fate {
@@ -10,7 +10,7 @@ struct RegionAccount: Sendable {
         var position: UInt64 = 0
         /// The first known position: a dead letter that is queued again gets another one.
         var appendedAt: UInt64 = 0
-        /// The last position in any receipt when the write was issued: the write's own position must be higher.
+        /// The highest position in any receipt when the write was issued; the write's own position must be higher.
         var after: UInt64 = 0
     }
 
@@ -25,19 +25,19 @@ struct RegionAccount: Sendable {
     let region: RegionID
     private let source: WriteSource
     private let window: UInt64
-    /// Indexed by sequence and by position, which both start at 1.
+    /// `fates` is indexed by sequence number and `places` by position; both start at 1.
     private(set) var fates: [Fate] = [Fate()]
     private(set) var places: [Place] = [Place()]
     /// No position up to this one may be received again.
     private var settledThrough: UInt64 = 0
-    /// The last position that a receipt has named.
+    /// The highest position in any append receipt.
     private var answeredThrough: UInt64 = 0
     /// The last position that was received.
     private var receivedThrough: UInt64 = 0
     /// Dead letters that a call was about to queue again.
     var mayBeRetried: Set<UInt64> = []
     private var drainedCount: UInt64 = 0
-    /// The most entries that the drain in flight may take; nil without a drain.
+    /// The maximum number of entries that the drain in flight may remove; nil if there is no such drain.
     var drainMax: UInt64?
     /// Positions that were damaged on purpose.
     var damaged: [ClosedRange<UInt64>] = []
@@ -59,7 +59,7 @@ struct RegionAccount: Sendable {
         }
     }
 
-    /// Records a refused call, which left nothing unless an earlier attempt did.
+    /// Records a refused call, whose writes must not appear unless an earlier attempt queued them.
     mutating func refuse(_ sequences: Range<UInt64>) {
         for sequence in sequences where fates[Int(sequence)].position == 0 { fates[Int(sequence)].isIssued = false }
     }
@@ -82,7 +82,7 @@ struct RegionAccount: Sendable {
         if position > first { answeredThrough = max(answeredThrough, position - 1) }
     }
 
-    /// Records the position of a write: a position has one write, and a write has one position at a time.
+    /// Records the position of a write, and checks that writes and positions correspond one to one.
     private mutating func place(_ sequence: UInt64, at position: UInt64, _ violations: inout ConservationViolations) {
         guard position > 0, position < 1 << 32 else {
             return violations.add(.outOfOrder, region, position) { "there is no such position" }
@@ -280,7 +280,7 @@ struct RegionAccount: Sendable {
         var unknown: UInt64 = 0
     }
 
-    /// Counts how positions left that are not queued, and reports those that left without a record.
+    /// Classifies the positions that are no longer queued, and reports those that disappeared without a record.
     private mutating func departed(_ held: QueueContents, _ violations: inout ConservationViolations) -> Departed {
         let queue = held.statistics
         var count = Departed()
@@ -315,7 +315,7 @@ struct RegionAccount: Sendable {
         return count
     }
 
-    /// Decides which entries a drain in flight took: those before the cursor, or none.
+    /// Determines from the store's counter which entries before the cursor an interrupted drain removed, if any.
     private mutating func settleDrain(_ queue: QueueStatistics, _ gone: Set<UInt64>) {
         guard let most = drainMax else { return }
         drainMax = nil

@@ -1,6 +1,6 @@
 package import Holdfast
 
-/// A step that a process began or finished, recorded outside of the process so that it survives the process's death.
+/// A step that a process began or finished, which is recorded in a file so that it survives a crash.
 package enum CrashEvent: Sendable, Hashable {
     /// Entries at consecutive positions whose sequences are consecutive too, with the bytes that were issued.
     package struct Run: Sendable, Hashable {
@@ -27,7 +27,8 @@ package enum CrashEvent: Sendable, Hashable {
     case drainEnded(RegionID)
     case retrying(RegionID, positions: [UInt64])
     case damaging(RegionID, ClosedRange<UInt64>)
-    /// A call begins that changes the controller's state to `after`, with the events in `words`, or changes nothing.
+    /// A controller call is about to start; it must either produce the state `after` and the events `words`, or change
+    /// nothing.
     case controlling(before: ControllerPromise, after: ControllerPromise, words: [String])
     /// The call has returned.
     case controlled(ControllerPromise, words: [String])
@@ -99,7 +100,7 @@ package enum CrashEvent: Sendable, Hashable {
         values.isEmpty ? "-" : values.map(\.description).joined(separator: ",")
     }
 
-    /// Creates the event from a line; nil if the line is no event.
+    /// Parses a line of the journal; nil if it is not a valid event.
     package init?(line: Substring) {
         let words: [String] = line.split(separator: " ").map(String.init)
         guard let name = words.first else { return nil }

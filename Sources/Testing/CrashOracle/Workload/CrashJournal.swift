@@ -3,11 +3,11 @@ package import Holdfast
 private import Platform
 private import ReplayStore
 
-/// A file with the steps of processes that are killed.
+/// An append-only file that records the steps of processes that are going to be killed.
 ///
-/// The steps survive the process, because it hands each one to the system at once. A step is a line that ends with a
-/// dot, written with one system call. A line without the dot was cut off: its step did not happen, because the process
-/// got no further.
+/// Steps are written without buffering, so they survive SIGKILL. Each step is a line that ends with a dot, and is
+/// written with a single system call. A line without the dot is a torn write, and is ignored: the process died before
+/// it could go any further.
 package final class CrashJournal: Sendable {
     private let file: File
 

@@ -27,7 +27,7 @@ final class CrashReceiver: Sendable {
             return left
         }
         if left <= 0 { service.withLock { $0 }?.shutDown() }
-        // During the shutdown refuse nothing: then the last batch is either received, or not parked.
+        // Never refuse the batch that triggers the shutdown, so that it is either received or stays queued.
         guard left.isMultiple(of: 2) else { throw Refused() }
         let received = CrashEvent.deliveries(batch.entries, from: region, source, isDrain: false)
         try journal.note(received)

@@ -1,7 +1,7 @@
 import Holdfast
 private import Platform
 
-/// One life of a ``CrashWorkload``: one process, from its start to its end or its death.
+/// Runs a ``CrashWorkload`` in one process, until it finishes or is killed.
 struct CrashWorker {
     /// The operations of the workload.
     enum Operation: Sendable, CaseIterable {
@@ -35,14 +35,14 @@ struct CrashWorker {
         try await controller.pendingCount(for: region)
     }
 
-    // MARK: One life
+    // MARK: Running the workload
 
-    /// Repairs or repeats what the previous life left unfinished.
+    /// Resets the limits and retries the appends that the previous process left behind.
     mutating func begin() async throws {
         for queue in try await controller.statistics() where queue.limits != .unlimited {
             try await control(.limit(queue.region, .unlimited))
         }
-        // The callers got no answer, so they call again.
+        // Retry the appends that got no response, as a real client would.
         for call in oracle.unansweredCalls { try await append(call, isFirst: false) }
     }
 
@@ -100,7 +100,7 @@ struct CrashWorker {
         }
     }
 
-    /// Appends for eight callers at the same moment, which share a transaction.
+    /// Makes eight concurrent appends, to exercise group commit.
     private mutating func appendAtOnce() async throws {
         var calls: [ConservationOracle.Call] = []
         for _ in 0..<8 { calls.append(try issue(Int.random(in: 1...3, using: &random), to: [anyRegion()])) }
@@ -178,7 +178,8 @@ struct CrashWorker {
         settings.exhaustion = .park
         try await controller.setReplaySettings(settings, for: region)
         try await control(.resume(region))
-        // A delivery to a failed region is a heartbeat, which changes its state. So change it here, where it is recorded.
+        // A delivery counts as a heartbeat, and would change the state of a failed region without a journal entry. Send
+        // a recorded heartbeat first.
         try await control(.heartbeat(region))
         let receiver = CrashReceiver(region, journal, oracle.source, sends: 6)
         let service = ReplayService(controller, sinks: [region: { batch in try await receiver.receive(batch) }])

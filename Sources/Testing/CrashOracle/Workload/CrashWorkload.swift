@@ -11,15 +11,15 @@ package struct CrashWorkload: Sendable {
     /// The most entries in a batch.
     package static let windowEntries = 64
 
-    /// Longer than any run, so that no region is suspected: the moment of a suspicion cannot be predicted.
+    /// Longer than any run, because the oracle cannot predict when a region would be suspected.
     private static let suspectAfterMilliseconds: Int64 = 86_400_000
 
     package var store: String
     package var journal: String
     package var seed: UInt64
-    /// The number of this life; each life does other random operations.
+    /// The number of this process among those that run on the store, which varies the random operations.
     package var life: UInt64
-    /// The most operations in this life.
+    /// The maximum number of operations for this process.
     package var operations: Int
     /// Whether it delivers all queued entries at the end.
     package var empties: Bool
@@ -44,7 +44,7 @@ package struct CrashWorkload: Sendable {
         ConservationOracle(seed: seed, regions: regions, windowEntries: windowEntries)
     }
 
-    /// Opens or creates the store, works, and closes the store.
+    /// Opens or creates the store, runs the operations, and closes the store.
     package func run() async throws {
         var oracle = Self.oracle(seed: seed)
         let journal = try CrashJournal(journal)
@@ -69,9 +69,9 @@ package struct CrashWorkload: Sendable {
 
     /// Opens the store; creates it if there is none, or if its creation was interrupted.
     private func open() async throws -> RegionFailoverController {
-        // Without a log: the receiver refuses entries on purpose.
+        // Logging is off, because the receiver refuses entries on purpose.
         var options = StoreOptions(acknowledgeReserveBytes: 64 << 10, logger: .silent)
-        // In small files, records are soon written over older ones.
+        // Small journal files are reused sooner, which exercises overwriting old records.
         options.journalFileBytes = [8 << 10, 64 << 10, options.journalFileBytes][Int(life % 3)]
         do throws(HoldfastError) {
             return try await RegionFailoverController.open(at: store, options: options)

@@ -2,15 +2,15 @@ internal import Holdfast
 internal import RaftApply
 internal import ReplayStore
 
-/// What the suites for engines do with a real controller: it appends writes to the queue of one region.
+/// The workload of the engine suites, which appends writes to one region's queue through a real controller.
 enum ConformanceWrites {
     static let region: RegionID = "eu"
     static let cluster: [UInt8] = Array("conformance".utf8)
 
-    /// How long a case may take: on a busy test machine, a call may wait long for the engine.
+    /// The timeout of a test case, which is generous because the engine can be slow on a busy machine.
     static let secondsMax = 240
 
-    /// The options of a member; its calls give up before the case does.
+    /// The options of a member, whose calls time out before the test case does.
     static func options(_ name: String, secondsMax: Int) -> ReplicaOptions {
         var options = ReplicaOptions(name: name)
         options.maintenanceMilliseconds = 50
@@ -26,7 +26,7 @@ enum ConformanceWrites {
     }
 
     static func configure(_ controller: ReplicatedController) async throws {
-        // So long that no region is suspected on a slow machine.
+        // The timeout is long enough that no region is suspected on a slow machine.
         let configuration = FailoverConfiguration(
             local: "us",
             regions: ["us", region],
@@ -58,7 +58,7 @@ enum ConformanceWrites {
         try demand(found.count, is: numbers.count, "\(who)'s number of writes")
     }
 
-    /// Throws unless all members have the same state at one entry.
+    /// Throws unless all members have the same state at the same log index.
     static func compare(_ controllers: [ReplicatedController]) async throws {
         let index = try await controllers[0].checkDigest()
         var digests: Set<String> = []

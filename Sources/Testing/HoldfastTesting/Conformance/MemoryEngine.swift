@@ -34,12 +34,12 @@ public final class MemoryEngine: PluggedCluster {
         let callbacks: Callbacks
         /// The thread of the callbacks.
         let thread = DispatchQueue(label: "engine")
-        /// The last index that was handed over.
+        /// The last index that was delivered to this member.
         var handed: UInt64 = 0
     }
 
     fileprivate struct State: Sendable {
-        /// The entries after ``deletedThrough``, without gaps; the engine's own have no bytes.
+        /// The entries after ``deletedThrough``, without gaps; the engine's internal entries are empty.
         var entries: [[UInt8]] = []
         var deletedThrough: UInt64 = 0
         var running: [Int: Member] = [:]
@@ -50,7 +50,7 @@ public final class MemoryEngine: PluggedCluster {
         var leader = 0
         var snapshotCount = 0
         var random: SplitMix64
-        /// Entries that are added later, some for a second time.
+        /// Delayed and duplicated proposals, which are added to the log later.
         var late: [[UInt8]] = []
 
         var last: UInt64 { deletedThrough + UInt64(entries.count) }
@@ -155,10 +155,10 @@ public final class MemoryEngine: PluggedCluster {
         if !isKnown { throw Unanswered() }
     }
 
-    /// The engine has not said whether an entry is in the log.
+    /// The outcome of a proposal is unknown.
     private struct Unanswered: Error {}
 
-    /// Hands over the committed entries, on the threads of the members.
+    /// Delivers the committed entries to each member on that member's thread.
     private func handOver() {
         for (number, member) in state.withLock({ $0.running }) {
             member.thread.async {
@@ -194,20 +194,20 @@ public final class MemoryEngine: PluggedCluster {
 }
 
 extension MemoryEngine.State {
-    /// Adds an entry, sometimes after one of the engine.
+    /// Adds an entry, sometimes preceded by an internal entry of the engine.
     fileprivate mutating func add(_ entry: [UInt8]) {
         if Int.random(in: 0..<6, using: &random) == 0 { entries.append([]) }
         entries.append(entry)
     }
 
-    /// Chooses a running member as the leader, whose first entry is one of the engine.
+    /// Elects a running member, which starts its term with an internal entry.
     fileprivate mutating func elect() {
         guard hasMajority else { return }
         while running[leader % 3] == nil { leader += 1 }
         entries.append([])
     }
 
-    /// The next entry for a member; nil if it does not know of another committed one.
+    /// The next entry for a member; nil if the member does not know of a later committed entry.
     fileprivate func next(for member: Int) -> (index: UInt64, bytes: [UInt8])? {
         guard hasMajority, let handed = running[member]?.handed else { return nil }
         let committed = member == leader % 3 ? last : last - 1

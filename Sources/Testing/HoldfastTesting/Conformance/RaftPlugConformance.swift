@@ -105,7 +105,7 @@ public struct RaftPlugConformance: Sendable {
         ]
     }
 
-    // MARK: Members that start again
+    // MARK: Restarts
 
     private var restarting: [ConformanceCase] {
         [

@@ -59,7 +59,7 @@ extension ReplicatedLogConformance {
         ]
     }
 
-    // MARK: Leading
+    // MARK: Leadership
 
     var leading: [ConformanceCase] {
         [
@@ -120,7 +120,7 @@ private actor Counter {
     private var count = 0
     private(set) var entered = 0
 
-    /// Counts a member in, and returns how many were in before it.
+    /// Records that a member has become leader, and returns the number of other current leaders.
     func enter() -> Int {
         defer {
             count += 1

@@ -54,7 +54,7 @@ public struct ReplicatedLogConformance: Sendable {
 
     // MARK: Logs
 
-    /// A case with an engine of its own, which ends with it.
+    /// A test case with its own engine, which is shut down when the case ends.
     func clusterCase(
         _ rule: ConformanceRule,
         _ name: String,

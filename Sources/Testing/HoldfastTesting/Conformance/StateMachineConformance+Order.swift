@@ -100,7 +100,7 @@ extension StateMachineConformance {
                 }
             },
             ConformanceCase(.repetition, "after a crash, the applied index matches the state") {
-                // A copy of the directory, taken between two batches, has the files that a crash of the process leaves.
+                // Copying the directory between two batches captures the files as a process crash would leave them.
                 let entries = mixed(5, count: 40).entries
                 let directory = try TemporaryDirectory()
                 let path = directory.appending("machine")

@@ -1,22 +1,24 @@
-/// Searches for an order of one partition's operations.
+/// Searches for a linearization of one partition's operations.
 ///
-/// Operations with a known outcome are required: they must be in the order. The search goes depth first, without
-/// recursion. It skips these cases, because they cannot hide an order:
+/// Operations with a known outcome are required, and must appear in the linearization. Those with an unknown outcome
+/// are optional. The search is an iterative depth-first search with backtracking. It prunes the following branches,
+/// none of which can contain the only linearization:
 ///
-/// - a set of operations and a state that it has met before (Lowe 2017);
+/// - a set of operations and a state that it has already visited (Lowe 2017);
 /// - the alternatives to a required operation that is possible and does not change the state, since that operation can
 ///   always go first;
 /// - an operation of unknown outcome that changes nothing, or only what the next operation changes as well;
 /// - of several operations with equal calls and unknown outcomes, all but the one that was invoked first.
 ///
-/// It tries operations of unknown outcome last, and in rounds: first at most one between two required operations, then
-/// more. A good history needs most of them nowhere, or alone, and there are too many subsets to try.
+/// Optional operations have too many subsets to try, and a linearizable history rarely needs several of them in a row.
+/// The search therefore tries them last, and uses iterative deepening: the first round allows at most one between two
+/// required operations, and later rounds allow two, four and finally any number.
 struct LinearizabilitySearch<Model: SequentialModel> {
     typealias Entry = Operation<Model.Call, Model.Outcome>
 
     enum Ending: Equatable {
         case found
-        /// There is no order; with `isCut`, none within the round's limit on operations of unknown outcome.
+        /// No linearization was found; if `isCut` is true, the round's limit pruned branches that may contain one.
         case none(isCut: Bool)
         case stepsUsedUp
     }
@@ -26,12 +28,12 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         var state: Model.State
     }
 
-    /// An operation in the order, with the state and the run before it.
+    /// An operation on the search stack, with the values of `state` and `run` to restore when backtracking.
     private struct Frame {
         var operation: Int
         var state: Model.State
         var run: Int
-        /// Whether no other operation in its place can lead to an order.
+        /// Whether backtracking can skip the alternatives to this operation, because it did not change the state.
         var isSettled: Bool
     }
 
@@ -93,9 +95,9 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         )
     }
 
-    /// Searches until there is an answer.
+    /// Runs rounds of the search until the result is conclusive or the step limit is reached.
     ///
-    /// - Returns: Whether there is an order; nil if the steps ran out.
+    /// - Returns: Whether there is a linearization; nil if the step limit was reached.
     mutating func search() -> Bool? {
         for runMax in hasOptional ? [1, 2, 4, .max] : [.max] {
             switch round(runMax) {
@@ -131,7 +133,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
             let operation = EventList.invocation(at: place)
             var step = Step.impossible
             if let operation, isOptional(operation) == (phase == .optional), !isBehindItsLike(operation) {
-                // One operation asks the model up to three times.
+                // Trying one operation evaluates the model up to three times.
                 guard steps + 3 <= stepsMax else { return .stepsUsedUp }
                 if phase == .optional, run >= runMax {
                     isCut = true
@@ -174,7 +176,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         case inVain
     }
 
-    /// Puts an operation next, if it is possible and leads to a new configuration.
+    /// Appends an operation to the order, if the model allows it and it leads to an unvisited configuration.
     private mutating func take(_ operation: Int, _ phase: Phase, isLimited: Bool) -> Step {
         guard let after = ask(state, operation) else { return .impossible }
         let isKept = after == state
@@ -215,7 +217,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         return model.step(state, operations[operation].call, operations[operation].outcome)
     }
 
-    /// Removes operations from the end of the order, up to one that another operation may replace.
+    /// Backtracks to the most recent operation that has alternatives, and removes it from the order.
     ///
     /// - Returns: That operation; nil if there is none, and the order is empty.
     private mutating func goBack() -> Int? {

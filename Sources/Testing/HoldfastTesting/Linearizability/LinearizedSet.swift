@@ -1,9 +1,9 @@
-/// The operations of a partition that a search has put in order, as bits.
+/// A bit set of the operations that the search has linearized, with a compact key for memoisation.
 ///
-/// Operations that returned are numbered in the order of their invocation. So the set starts with an unbroken run of
-/// ones, and after it comes a mixed part that is as wide as there were clients. The key of a state contains only the
-/// mixed part. An operation that never returned would interrupt the run for ever, so the bits of such operations are
-/// stored separately, and all of them are in the key.
+/// Operations that returned are numbered in the order of their invocation, so the set consists of a long run of ones
+/// followed by a short mixed window, whose width depends on the number of clients. The key contains only that window.
+/// An operation that never returned would break the run of ones permanently, so the bits of such operations are stored
+/// separately, and are always part of the key.
 struct LinearizedSet {
     /// First the operations that never returned, then those that did.
     private var words: [UInt64]

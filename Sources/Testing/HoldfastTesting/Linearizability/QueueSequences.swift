@@ -3,11 +3,11 @@ internal import ReplayFormat
 
 /// A tree of all sequences of writes that a search has tried.
 ///
-/// A node stands for the sequence of the writes between the root and itself. So equal sequences are one node, and a
-/// state needs only the node's number.
+/// Each node represents the sequence of writes on the path from the root. Equal sequences share one node, so a state of
+/// the model needs to store only the node's number.
 ///
-/// Each node stores its parent and one distant ancestor (Myers, "An applicative random-access stack", 1983). So the
-/// write at a position is found in logarithmic time.
+/// Each node stores its parent and a jump pointer to a distant ancestor (Myers, "An applicative random-access stack",
+/// 1983), so finding the write at a given position takes logarithmic time.
 final class QueueSequences: Sendable {
     fileprivate struct Edge: Hashable {
         var parent: Int

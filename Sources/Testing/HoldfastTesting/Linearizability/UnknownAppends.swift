@@ -91,10 +91,10 @@ public struct UnknownAppends: Sendable {
     }
 }
 
-/// Which appends of a history named each write.
+/// An index of how many appends contained each write, and of which writes were reported as queued.
 private struct Claims {
     struct Region {
-        /// How many appends named a write.
+        /// The number of appends that contained each write.
         var calls: [WriteIdentity: Int] = [:]
         /// The writes that an append reported as queued.
         var queued: Set<WriteIdentity> = []
