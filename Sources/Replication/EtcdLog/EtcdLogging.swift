@@ -14,7 +14,7 @@ struct EtcdLogging: Sendable {
     func memberChanged(from old: Endpoint, to new: Endpoint, _ reason: String) {
         guard let heldBack = changes.admit() else { return }
         logger.info(
-            "Another member of etcd is used",
+            "Switched to another member of etcd",
             metadata: [
                 "etcd.from": "\(old)", "etcd.to": "\(new)", "holdfast.error": "\(reason)",
                 "holdfast.unlogged": "\(heldBack)",

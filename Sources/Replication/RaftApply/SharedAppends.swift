@@ -84,8 +84,8 @@ final class SharedAppends: Sendable {
             : HoldfastError(
                 code: .outcomeUnknown,
                 message:
-                    "The task was cancelled while the append was in flight. It is safe to retry: writes that carry "
-                    + "your own identities are deduplicated."
+                    "The task was cancelled while the append was in flight. Retry it: writes that carry your own "
+                        + "identities are deduplicated."
             )
         call.end(.failure(error))
     }

@@ -52,7 +52,7 @@ extension Replica {
                 try await examineRegions(&watch, leading ?? session, isLeading: leading != nil)
             } catch {
                 // The next round tries again. An error that stops the replica reaches the task that applies the log.
-                options.logger.debug("The regions' silence was not reported", metadata: ["holdfast.error": "\(error)"])
+                options.logger.debug("Could not report silent regions", metadata: ["holdfast.error": "\(error)"])
             }
             wakeReplays(&seen)
             let suspectAfter = stateMachine.machine?.configuration.suspectAfterMilliseconds ?? .max

@@ -50,7 +50,7 @@ extension Replica {
         } catch {
             if retry.failed(error, at: now), !Task.isCancelled {
                 options.logger.warning(
-                    "A snapshot cannot be published; it is tried again",
+                    "A snapshot cannot be published; retrying",
                     metadata: ["holdfast.error": "\(error)"]
                 )
             }
@@ -93,7 +93,7 @@ extension Replica {
             guard error.isOutage else { throw error }
             guard trimming.withLock({ $0.failed(error, at: now) }) else { return }
             options.logger.warning(
-                "The log cannot be trimmed, and grows; it is tried again",
+                "The log cannot be trimmed, and is growing; retrying",
                 metadata: ["holdfast.error": "\(error)"]
             )
         }

@@ -232,7 +232,7 @@ extension Replica {
         while !Task.isCancelled {
             do throws(HoldfastError) {
                 try await checkIdentity(of: log)
-                if outage.end() { options.logger.notice("The log is reached again") }
+                if outage.end() { options.logger.notice("The log is reachable again") }
                 if let transport { try await catchUpBySnapshot(log, transport) }
                 try await reading {
                     try await self.checkLast(log)

@@ -60,7 +60,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         let directory = try ReplicaDirectory(path)
         if let reason = try directory.reasonForSnapshot(), let name = try directory.current() {
             options.logger.warning(
-                "The replica starts empty, and takes a snapshot",
+                "The replica starts empty, and will fetch a snapshot",
                 metadata: ["holdfast.path": "\(path)", "holdfast.error": "\(reason)"]
             )
             try directory.setAside(name)
