@@ -8,20 +8,21 @@ struct Append: AsyncParsableCommand {
         commandName: "append",
         abstract: "Queue writes, given as JSON objects, for one or more regions.",
         discussion: """
-            Each object has a key and a value. Optional are kind, timestampMs and clock. A delete needs no value; null \
-            means absent. Give binary data as keyBase64 or keyHex, and valueBase64 or valueHex. The objects can be on \
-            one line each, on several lines, or in an array, in UTF-8 or UTF-16.
+            Each object needs a key and a value, and may have the fields kind, timestampMs and clock. A delete needs \
+            no value, and null counts as an absent field. Give binary data as keyBase64 or keyHex, and valueBase64 or \
+            valueHex. The objects can be on one line each, span several lines, or form an array, in UTF-8 or UTF-16.
 
             Each batch is one durable commit. After a failure, earlier batches stay committed, and nothing of the \
-            failed one is queued. Input from a pipe that was not queued is saved to a file in TMPDIR or /var/tmp, which \
-            the error names. While a pipe is idle, other processes can use the store.
+            failed batch is queued. If the input is a pipe, the part that was not queued is saved to a file in TMPDIR \
+            or /var/tmp, and the error gives its path. While the pipe is idle, other processes can use the store.
 
-            A queue remembers the writes that 'drain' has removed, and takes them for duplicates. The command then saves \
-            them to such a file and fails. To queue them again, use --as-new.
+            A queue remembers the identities of the writes that 'drain' has removed, and treats them as duplicates. If \
+            you append such writes, the command saves them to a file in the same way and fails. To queue them again, \
+            use --as-new.
 
-            To run the same input again safely, number the writes: give each object an origin, a sequence, and an \
-            incarnation or --incarnation. Writes that were accepted before then count as duplicates, and are not \
-            queued twice. Otherwise go on after the last line that --print-acks has printed.
+            To make the command idempotent, give each object an identity: an origin, a sequence, and an incarnation \
+            (or --incarnation). Writes that were already accepted then count as duplicates, and are not queued twice. \
+            Without identities, resume an interrupted run after the last input line that --print-acks reported.
 
             Example:
               echo '{"key":"user:7","value":"blue"}' | holdfast append ./store --region eu
@@ -29,7 +30,7 @@ struct Append: AsyncParsableCommand {
     )
 
     @OptionGroup var argument: StoreArgument
-    @Argument(help: "The JSON file; default or '-': standard input.", completion: .file())
+    @Argument(help: "The JSON file to read (default or '-': standard input).", completion: .file())
     var file: String?
     @Option(
         name: .customLong("region"),
@@ -38,14 +39,14 @@ struct Append: AsyncParsableCommand {
         transform: regionArgument
     )
     var regions: [RegionID]
-    @Option(help: "The incarnation for objects without one.")
+    @Option(help: "The incarnation to use for objects that have none.")
     var incarnation: UInt64?
     @Flag(help: "Ignore origin, incarnation and sequence, and queue every object as a new write.")
     var asNew = false
     @Option(
         help: """
-            The number of objects in a commit, 1 to \(StoreLimits.callEntriesMax) (default: 256, or fewer when the input \
-            pauses).
+            The number of objects per commit, 1 to \(StoreLimits.callEntriesMax) (default: 256, or fewer when the \
+            input pauses).
             """
     )
     var batch: Int?
@@ -86,15 +87,15 @@ struct Append: AsyncParsableCommand {
         if !printAcks { try printSummary(outcome) }
         if outcome.read > 0, outcome.totals.allSatisfy({ $0.duplicates == outcome.read }), !HoldfastTool.wantsJSON {
             errorOutput(
-                "holdfast: Nothing was queued, because every write was queued before. If the writes are new, raise the "
-                    + "incarnation, or leave out origin, incarnation and sequence."
+                "holdfast: Nothing was queued, because every write was queued before. If the writes are new, use a "
+                    + "higher incarnation, or omit origin, incarnation and sequence."
             )
         }
     }
 
-    /// Saves the input of a pipe after the command line was refused, and returns the error with that file's name.
+    /// Saves piped input after the command line failed to parse, and returns the error with the file's path added.
     static func savingInput(after error: any Error, _ arguments: [String]) -> any Error {
-        // If an argument names a file, standard input may be that of the calling script.
+        // If an argument names a file, standard input may belong to the calling script, and must not be consumed.
         let namesFile = arguments.dropFirst().contains { FileSystem.exists($0) && !FileSystem.isDirectory($0) }
         guard !namesFile, var source = try? ObjectReader(nil), source.isStream else { return error }
         var failure = HoldfastTool.failure(for: error)

@@ -2,9 +2,9 @@ import Holdfast
 import Platform
 import TextFormats
 
-/// Commits batches one after the other, while the next one is read.
+/// Pipelines the commits of `append`: one batch is committed while the next one is read.
 ///
-/// Only one commit runs at a time, so the queue and the acknowledgements keep the order of the input.
+/// Only one commit is in flight at a time, so the queue and the acknowledgements keep the order of the input.
 final class AppendCommits {
     /// The sum of all receipts for one region.
     struct Total: Sendable {
@@ -22,10 +22,10 @@ final class AppendCommits {
         }
     }
 
-    /// The writes of one commit, with the place of each in the input.
+    /// The writes of one commit, with the location of each in the input.
     struct Batch: Sendable {
         var known: [OutstandingWrite] = []
-        /// Writes without an identity, in place of `known`.
+        /// Writes without an identity; a batch uses these instead of `known`.
         var new: [NewWrite] = []
         var places: [InputPlace] = []
     }
@@ -33,7 +33,7 @@ final class AppendCommits {
     /// The task of the running commit.
     typealias Running = Lock<Task<(receipts: [AppendReceipt], isPipeClosed: Bool), any Error>?>
 
-    /// An object of the input, kept until its write is safe, with its index in the batch.
+    /// An input object that is retained until its write is durable, with its index in the batch.
     private typealias Kept = (index: Int, object: InputObject, isEntry: Bool)
 
     private var call: AppendCall
@@ -47,11 +47,11 @@ final class AppendCommits {
     private(set) var bytes = 0
     /// The objects of the running or failed commit, and of the next batch.
     private var kept: (submitted: [Kept], next: [Kept]) = ([], [])
-    /// The number of writes, and the place of the last one, in all submitted and in all finished commits.
+    /// The number of writes and the location of the last one, for all submitted and for all finished commits.
     private var submitted: (count: UInt64, last: InputPlace?) = (0, nil)
     private var finished: (count: UInt64, last: InputPlace?) = (0, nil)
 
-    /// `onDuplicateEntry`: Gets each entry of a queue that a region has taken for a duplicate.
+    /// `onDuplicateEntry`: Called with each exported queue entry that a region has treated as a duplicate.
     init(
         _ call: AppendCall,
         _ store: AppendStore,
@@ -67,12 +67,12 @@ final class AppendCommits {
     var ageMilliseconds: Int64 { count == 0 ? 0 : System.elapsedMilliseconds - begunAt }
     /// The number of writes in finished commits.
     var committed: UInt64 { finished.count }
-    /// The kept objects that are in no finished commit.
+    /// The retained objects whose commit has not finished.
     var uncommitted: [InputObject] { (kept.submitted + kept.next).map(\.object) }
     /// Whether the writes have no identity, so that a second run would queue them twice.
     private var areNew = false
 
-    /// How far the commits have got and how to continue, to follow a colon.
+    /// Describes what has been committed and how to resume; the text follows a colon in a message.
     var progressText: String {
         guard let last = finished.last else { return "nothing was queued." }
         let next =
@@ -82,7 +82,7 @@ final class AppendCommits {
         return "\(counted(committed, "write is", "writes are")) queued, through \(last.name.lowercased()). \(next)"
     }
 
-    /// `isEntry`: Whether the object is an entry of a queue, whose text is kept in any case.
+    /// `isEntry`: Whether the object is an exported queue entry, whose text is retained regardless of `keepsText`.
     func add(_ write: InputWrite, _ object: InputObject, isEntry: Bool, keepsText: Bool) {
         if count == 0 { begunAt = System.elapsedMilliseconds }
         if isEntry || keepsText { kept.next.append((count, object, isEntry)) }
@@ -96,7 +96,7 @@ final class AppendCommits {
         bytes += write.rawBytes
     }
 
-    /// How to go on after a mistake in the input at `place`, as a part of a sentence.
+    /// Advice on how to resume after malformed input at `place`, as part of a sentence.
     func goingOn(after place: InputPlace) -> String {
         let first = batch.places.first ?? place
         return areNew && first.line > 1
@@ -122,7 +122,7 @@ final class AppendCommits {
         do {
             answer = try await commit.value
         } catch let unprinted as Failure {
-            // The writes are queued, and only their acknowledgement could not be printed.
+            // The writes are queued; only printing their acknowledgement has failed.
             kept.submitted = []
             throw unprinted
         }
@@ -136,14 +136,14 @@ final class AppendCommits {
     }
 }
 
-/// How the batches are appended.
+/// The parameters with which each batch is appended.
 struct AppendCall: Sendable {
     var regions: [RegionID]
     var ifEpoch: UInt64?
-    /// Whether acknowledgements are printed; set to false when the reader closes the pipe, while the appends continue.
+    /// Whether acknowledgements are printed; cleared if the reader closes the pipe, while the appends continue.
     var printsAcks: Bool
 
-    /// Appends the writes, and prints the acknowledgements at once, because the writer of the input may wait for them.
+    /// Appends the writes, and prints the acknowledgements at once, because the producer may be waiting for them.
     fileprivate func commit(
         _ batch: AppendCommits.Batch,
         to store: StoreAccess
@@ -164,18 +164,18 @@ struct AppendCall: Sendable {
             failure.message +=
                 batch.new.isEmpty
                 ? " It is safe to run the same input again: accepted writes are not queued twice."
-                : " Run only the input after them: these writes have no identity, and would be queued twice."
+                : " Continue with only the input after them: these writes have no identity, and would be queued twice."
             throw failure
         } catch let error as HoldfastError {
             throw named(error.at(StoreLocation(store.path).store), places, areNew: !batch.new.isEmpty)
         }
     }
 
-    /// The error with the line's number in place of the write's index in the call.
+    /// Rewrites the error so that it refers to input lines instead of indices in the append call.
     private func named(_ error: HoldfastError, _ places: [InputPlace], areNew: Bool) -> HoldfastError {
         guard let first = places.first, let last = places.last else { return error }
         let those = first == last ? "\(first.name) was not" : "None of \(Self.range(first, last).lowercased()) was"
-        let before = first.line > 1 ? "; the lines before are" : ""
+        let before = first.line > 1 ? "; the earlier lines are queued" : ""
         let next = first.line > 1 && areNew ? ". Next time, give only the input from \(first.name.lowercased()) on" : ""
         var named = error
         named.message = error.text.told { words, meaning in
@@ -209,7 +209,7 @@ struct AppendCall: Sendable {
 
     /// Prints one line for each receipt in one system call; returns false when the reader has closed the pipe.
     ///
-    /// `last`: The place in the input after which a killed run must go on; nil if it can read everything again.
+    /// `last`: The location in the input after which a killed run must resume; nil if the input can be repeated.
     private func print(_ receipts: [AppendReceipt], through last: InputPlace?) throws -> Bool {
         let output = Output()
         for receipt in receipts {

@@ -2,11 +2,11 @@ import Holdfast
 import Platform
 import TextFormats
 
-/// A running `append`: reads the input, commits it in batches, and accounts for every object if that fails.
+/// One run of `append`: reads the input, commits it in batches, and accounts for every object on failure.
 final class AppendRun {
     typealias Outcome = (read: UInt64, malformed: UInt64, totals: [AppendCommits.Total])
 
-    /// Without `--batch`, a smaller batch is committed after this pause of the input, or at this age.
+    /// Without `--batch`, a partial batch is committed once the input has paused this long or the batch is this old.
     private static let (pauseMilliseconds, ageMilliseconds): (Int64, Int64) = (200, 1000)
 
     private let command: Append
@@ -17,7 +17,7 @@ final class AppendRun {
     private let store: AppendStore
     private let commits: AppendCommits
     private let interruption: Interruption
-    /// The object that is in no batch yet.
+    /// The object that has been read, but not yet added to a batch.
     private var current: InputObject?
     private var read: UInt64 = 0
 
@@ -26,7 +26,8 @@ final class AppendRun {
         decoder = InputWrites(incarnation: command.incarnation, ignoresIdentities: command.asNew)
         let running = AppendCommits.Running(nil)
         interruption = await Interruption { _ in
-            // The running commit gets some time, so that its outcome is known, but a service can hang.
+            // Give the running commit time to finish, so that its outcome is known. Then cancel it, since a service can
+            // hang.
             Task {
                 try await Task.sleep(for: .seconds(5))
                 running.withLock { $0?.cancel() }
@@ -40,7 +41,7 @@ final class AppendRun {
     func run() async throws -> Outcome {
         let malformed: UInt64
         do {
-            // The writer of a pipe can be a `drain` that has the store open until its output is read.
+            // The producer may be a `drain` that holds the store open until its output is read, so only open a reader.
             let state = isStream ? try command.argument.openReader().state() : try await store.opened().state()
             for region in command.regions { try state.check(region, command.argument.store) }
             malformed = try await appendAll()
@@ -99,14 +100,14 @@ final class AppendRun {
         return skipped.count
     }
 
-    /// Returns when more input can be read; meanwhile commits what is waiting, and lets other processes have the store.
+    /// Waits for more input; meanwhile commits the pending batch, and releases the store to other processes.
     private func waitForInput() async throws {
         var idle: Int64 = 0
         while true {
             try checkSignal()
             let isDue = idle >= Self.pauseMilliseconds || commits.ageMilliseconds >= Self.ageMilliseconds
             if command.batch == nil, isDue, !source.isReadable(within: 0) { try await commits.submit() }
-            // The writer may be waiting for an acknowledgement, so a failed commit must not wait for more input.
+            // The producer may be waiting for an acknowledgement, so report a failed commit before more input arrives.
             if idle > 0 { try await commits.finish() }
             if source.size == nil, idle > 0 || isStream, store.isInTheWay(idleMilliseconds: idle) {
                 try await commits.finish()
@@ -141,8 +142,8 @@ final class AppendRun {
             if fault.lacksIncarnation {
                 "Add --incarnation N to the command, for objects without an incarnation."
             } else if object.hidesOthers {
-                "Its line has more objects after it, but their start cannot be found, so it cannot be skipped alone. "
-                    + "Correct the line and \(again)."
+                "More objects follow on the same line, but their start cannot be found, so this one cannot be skipped "
+                    + "on its own. Correct the line and \(again)."
             } else {
                 "Correct it and \(again), or skip such lines with --skip-malformed."
             }
@@ -157,7 +158,7 @@ final class AppendRun {
 
     // MARK: Failures
 
-    /// Saves what a pipe has delivered and no queue has taken; returns the error for the user.
+    /// Saves the piped input that was not queued, and returns the error to show to the user.
     private func report(_ error: any Error) -> any Error {
         var failure = HoldfastTool.failure(for: (error as? HoldfastError)?.at(command.argument.store) ?? error)
         var interrupted: Interrupted?
@@ -180,9 +181,10 @@ final class AppendRun {
         return interrupted ?? failure
     }
 
-    /// Throws if entries were taken for duplicates although `drain` may have removed the originals.
+    /// Throws if entries were treated as duplicates although `drain` may have removed the originals.
     ///
-    /// The counters are read last, because a `drain` that writes to the pipe removes its entries before it closes that.
+    /// The counters are read only after the input has ended, because a `drain` that feeds the pipe removes its entries
+    /// before it closes the pipe.
     private func checkDuplicates() throws {
         guard unqueued.count > 0 else { return }
         let queues = try? command.argument.openReader().state().queues
@@ -193,9 +195,10 @@ final class AppendRun {
         var failure = Failure(
             .other,
             code: "drainedDuplicates",
-            "Of \(counted(read, "write")), \(unqueued.count) had been queued for \(drained.map(\.rawValue).text) before, "
-                + "and were not queued again. But 'drain' has removed entries from there, so the region may never get "
-                + "these. Unless it has them or they are still queued, queue them with --as-new."
+            "Of \(counted(read, "write")), \(unqueued.count) had been queued for \(drained.map(\.rawValue).text) "
+                + "before, and were not queued again. However, 'drain' has removed entries from that queue, so the "
+                + "region may never receive these writes. Unless it already has them or they are still queued, append "
+                + "them with --as-new."
         )
         let path = unqueued.finish(reportingIn: &failure)
         failure.next = path.map { commandLine(for: $0, drained, asNew: true) }

@@ -1,11 +1,11 @@
 import Holdfast
 import Platform
 
-/// The store of an `append`, which is closed while the input pauses, so that a replay can deliver the writes.
+/// The store that `append` writes to, which is closed while the input is idle so that a replay can deliver the writes.
 ///
 /// A connection to a service stays open, because it blocks no other process.
 final class AppendStore {
-    /// The idle time after which the store is closed, and the longest hold of its lock while another process waits.
+    /// The idle time after which the store is closed, and how long its lock is held while another process waits.
     private static let keptMilliseconds: Int64 = 1000
 
     private let path: StorePath

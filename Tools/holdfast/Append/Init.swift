@@ -3,7 +3,7 @@ import Holdfast
 import Platform
 import ToolOptions
 
-/// The option `--overflow`: what an append does that would exceed a queue's limit.
+/// The `--overflow` option: what happens to an append that would exceed a queue's limit.
 enum OverflowArgument: String, CaseIterable, ExpressibleByArgument, Sendable {
     case reject, dropOldest
 
@@ -15,11 +15,11 @@ struct Init: AsyncParsableCommand {
         commandName: "init",
         abstract: "Create a store for a new deployment.",
         discussion: """
-            The directory is created with mode 0700; its parent must exist. One region is primary, the others are \
-            secondary. All are healthy, and the epoch is 1.
+            The directory is created with mode 0700, and its parent must exist. One region is the primary, and the \
+            others are secondaries. All regions start healthy, at epoch 1.
 
-            The service that opens the store sends the heartbeats of the local region. To notice the failure of the \
-            primary, run it in another region, and name the primary with --primary.
+            The service that opens the store sends the heartbeats of the local region. To detect a failure of the \
+            primary, run that service in another region, and name the primary with --primary.
 
             Example:
               holdfast init ./store --local us --regions us,eu,ap \\
@@ -30,14 +30,14 @@ struct Init: AsyncParsableCommand {
     @OptionGroup var argument: StorePath
     @Option(help: "The region of the service that opens the store.", transform: regionArgument)
     var local: RegionID
-    @Option(help: "The region that leads first (default: the local one).", transform: regionArgument)
+    @Option(help: "The initial primary (default: the local region).", transform: regionArgument)
     var primary: RegionID?
     @Option(help: "All regions, separated by commas.", transform: regionsArgument)
     var regions: [RegionID]
     @Option(
         help: ArgumentHelp(
-            "The regions that may be promoted, best tier first: commas inside a tier, semicolons between tiers. "
-                + "Default: all regions in one tier.",
+            "The regions that may be promoted, in tiers of descending priority. Separate regions with commas and "
+                + "tiers with semicolons. Default: all regions in one tier.",
             valueName: "a,b;c"
         ),
         transform: tiersArgument
@@ -45,20 +45,21 @@ struct Init: AsyncParsableCommand {
     var tiers: [[RegionID]] = []
     @Option(
         help: ArgumentHelp(
-            "How long a region may be silent before it becomes suspect; without a unit, in milliseconds.",
+            "How long a region may go without a heartbeat before it becomes suspect. A number without a unit is in "
+                + "milliseconds.",
             valueName: "duration"
         )
     )
     var suspectAfterMs = NumberOrDuration<1>(milliseconds: 15_000)
-    @Option(help: ArgumentHelp("Turn leases of this length on: see 'region lease'.", valueName: "duration"))
+    @Option(help: ArgumentHelp("Enable leases of this duration; see 'region lease'.", valueName: "duration"))
     var lease: DurationArgument?
-    @Option(help: "The number of events that the history keeps; 0: none.")
+    @Option(help: "The number of events that the history keeps; 0 keeps none.")
     var historyCapacity = 256
-    @Option(help: "The most entries in each queue.")
+    @Option(help: "The maximum number of entries in each queue.")
     var limitEntries: UInt64?
-    @Option(help: ArgumentHelp("The most bytes in each queue, as stored, such as 10GiB.", valueName: "size"))
+    @Option(help: ArgumentHelp("The maximum stored size of each queue, such as 10GiB.", valueName: "size"))
     var limitBytes: ByteCount?
-    @Option(help: "What an append does that would exceed a limit: reject or dropOldest.")
+    @Option(help: "What to do when an append would exceed a limit: reject or dropOldest.")
     var overflow = OverflowArgument.reject
     @OptionGroup var format: FormatOption
 

@@ -9,7 +9,7 @@ struct SkippedObjects {
     /// The file with the skipped texts, byte for byte, so that they can be corrected and appended again.
     private let rejected: File?
     private(set) var count: UInt64 = 0
-    /// The last reported line and its reason, and the lines after it with the same reason.
+    /// The last skipped line and its reason, and the run of lines with that reason that has not been reported yet.
     private var reason = ""
     private var last: UInt64 = 0
     private var untold: ClosedRange<UInt64>?
@@ -64,7 +64,7 @@ struct SkippedObjects {
         errorOutput("holdfast: \(those) skipped for the same reason.")
     }
 
-    /// Reports how many lines were skipped, and returns when their texts are on the disk.
+    /// Reports how many lines were skipped, and syncs the `--rejected` file.
     mutating func end() throws {
         tell()
         try Self.saving { _ = try rejected?.syncWhereDisk() }
@@ -74,7 +74,7 @@ struct SkippedObjects {
 }
 
 extension File {
-    /// Returns when all data is on the disk; false for a file without a disk, such as a pipe, a terminal or a device.
+    /// Syncs the file; returns false if it does not support fsync, as with a pipe, a terminal or a device.
     func syncWhereDisk() throws(SystemError) -> Bool {
         do throws(SystemError) {
             try sync()

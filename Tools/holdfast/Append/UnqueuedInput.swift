@@ -6,14 +6,14 @@ import TextFormats
 ///
 /// The file is created with the first object, in `TMPDIR`, or in `/var/tmp` since that survives a reboot.
 final class UnqueuedInput {
-    /// How much more is read from a pipe that has no entries of a queue; its writer may never close it.
+    /// Limits on reading the rest of a pipe that carries no queue entries, since its producer may never close it.
     private static let (waitMilliseconds, restBytesMax): (Int64, Int64) = (2000, 64 << 20)
 
     private var file: File?
     private var buffer: [UInt8] = []
     private var failure: SystemError?
     private(set) var count: UInt64 = 0
-    /// Whether the input went on beyond the saved part.
+    /// Whether the input continued beyond the part that was saved.
     private var isTruncated = false
 
     func add(_ object: InputObject) {
@@ -25,11 +25,12 @@ final class UnqueuedInput {
 
     /// Saves the rest of a pipe.
     ///
-    /// `drain` removes entries as soon as the next program of the pipeline has read them, and a filter can hold them back
-    /// for long. So an input with such entries is read to its end.
+    /// `drain` removes entries as soon as the next program in the pipeline has read them, and an intermediate filter
+    /// can buffer them for a long time. The pipe may then hold the only copy, so input that contains queue entries is
+    /// read to its end.
     ///
-    /// `hasEntries`: Whether the objects before were entries of a queue.
-    /// `waits`: Whether to wait for more input; not if its writer is waiting for an acknowledgement.
+    /// `hasEntries`: Whether the objects read so far were queue entries.
+    /// `waits`: Whether to wait for more input; false if the producer is waiting for an acknowledgement.
     func addRest(of source: inout ObjectReader, hasEntries: Bool, waits: Bool) {
         let end = System.elapsedMilliseconds + Self.waitMilliseconds
         let bytesEnd = source.bytesRead + Self.restBytesMax
@@ -89,9 +90,9 @@ final class UnqueuedInput {
         (file, buffer, failure, count) = (nil, [], nil, 0)
     }
 
-    /// Syncs the file, and adds to the report of a failure where it is.
+    /// Syncs the file, and adds its path to the failure report.
     ///
-    /// - Returns: The path of the file; nil if there was nothing to save, or that has failed.
+    /// - Returns: The path of the file; nil if there was nothing to save, or if saving failed.
     @discardableResult
     func finish(reportingIn report: inout Failure) -> String? {
         flush()

@@ -5,7 +5,7 @@ import Platform
 import TextFormats
 
 struct CrashRun {
-    /// The end of a run: after a number of rounds or a duration, whichever is reached first.
+    /// When a run stops: after a number of rounds or a duration, whichever is reached first.
     struct End {
         var rounds: UInt64?
         var milliseconds: Int64?
@@ -50,7 +50,7 @@ struct CrashRun {
         random = SplitMix64(seed: seed)
     }
 
-    /// The place of the current store.
+    /// The directory of the current store.
     var place: Place? { made.last }
     var stores: UInt64 { UInt64(made.count) }
 
@@ -127,8 +127,8 @@ struct CrashRun {
         guard violations.isEmpty, let place else { return }
         let child = try start(place, [])
         rounds += 1
-        // Kill one in four processes during its start, the others during their work, which begins when the journal
-        // grows.
+        // Kill one in four workers during start-up, and the others during their workload, which has begun once the
+        // workload's journal grows.
         if Int.random(in: 0..<4, using: &random) == 0 {
             _ = try wait(child, UInt64.random(in: 0...(40 * Self.millisecond), using: &random))
         } else {
@@ -211,12 +211,12 @@ extension CrashRun {
         }
     }
 
-    /// How much disk space is missing for a run, in MiB.
+    /// How much more free disk space a run needs, in MiB.
     static func mebibytesMissing(in directory: String) -> UInt64 {
         let free = ((try? FileSystem.freeBytes(at: directory)) ?? 0) >> 20
         return mebibytes > free ? mebibytes - free : 1
     }
 
-    /// The space that a run needs, more than its stores have taken in practice.
+    /// The space that a run needs, in MiB; a generous estimate.
     private static let mebibytes: UInt64 = 256
 }

@@ -11,22 +11,22 @@ struct CrashTest: AsyncParsableCommand {
         commandName: "crashtest",
         abstract: "Test the store on this disk: kill a writing process repeatedly, and verify the store each time.",
         discussion: """
-            DIR must be empty, not exist yet, or be the root of a new disk. In it, a process creates a store with \
-            three regions and writes to it: appends of one and of many writes, batches with acknowledgements, drains, \
-            limits that drop and refuse, dead letters, failovers, and regions that are added and removed. The process \
-            is killed with SIGKILL at a random moment. Then the store gets a full check, and is compared with the \
-            results that the process had received.
+            DIR must be empty, not exist yet, or be the root of a new file system. A worker process creates a store \
+            with three regions in it and runs a random workload: single and batched appends, acknowledged batches, \
+            drains, limits that drop or reject writes, dead letters, failovers, and adding and removing regions. The \
+            worker is killed with SIGKILL at a random moment. The store then gets a full check, and is compared with \
+            the results that the worker had received.
 
-            No acknowledged write may be missing. No write may be changed, invented, out of order, or duplicated, \
-            except those that were in flight. All counters must be correct. Epoch, roles, limits, pauses and history \
-            must be as the completed calls reported, and each interrupted call must be applied completely or not at \
-            all. The next process continues with the same store; after 25 rounds a new store is created.
+            No acknowledged write may be missing. No write may be changed, invented, out of order or duplicated, \
+            except those that were in flight. All counters must be correct. The epoch, roles, limits, pauses and \
+            history must match what the completed calls returned, and each interrupted call must be applied completely \
+            or not at all. The next worker continues with the same store, and a new store is created every 25 rounds.
 
-            The test ends after --seconds or --rounds, or on Ctrl-C. Exit code 0: no violation; the stores are \
-            removed, unless --keep is given. 65: violations, which are printed; the store is kept. 74: the disk is \
-            full, so there is no result.
+            The test ends after --seconds or --rounds, or on Ctrl-C. Exit code 0 means that there was no violation; \
+            the stores are removed unless --keep is given. Exit code 65 means that there were violations; they are \
+            printed, and the store is kept. Exit code 74 means that the disk is full, so there is no result.
 
-            This does not test a power failure: after SIGKILL, the system still writes the data that it has received.
+            This does not test a power failure, because the kernel still writes back its page cache after SIGKILL.
 
             Examples:
               holdfast crashtest /var/lib/holdfast-test --seconds 600
@@ -36,16 +36,16 @@ struct CrashTest: AsyncParsableCommand {
 
     @Argument(help: ArgumentHelp("A directory on the disk to test.", valueName: "dir"), completion: .directory)
     var directory: String
-    @Option(help: "The duration of the test, such as 600 or 10min; 60 if neither this nor --rounds is given.")
+    @Option(help: "How long to run, such as 600 or 10min (default: 60, unless --rounds is given).")
     var seconds: NumberOrDuration<1000>?
     @Option(help: "The number of processes to start and kill.")
     var rounds: UInt32?
-    @Option(help: "The seed for the operations and the times of the kills; default: random.")
+    @Option(help: "The seed for the workload and the timing of the kills (default: random).")
     var seed: UInt64?
     @Flag(help: "Keep the stores after the test.")
     var keep = false
     @OptionGroup var format: FormatOption
-    /// The number of a worker process; set only when the verb starts itself as a worker.
+    /// The number of a worker process; set only when the subcommand starts itself as a worker.
     @Option(help: .hidden) var workerLife: UInt64?
     @Flag(help: .hidden) var workerEmpties = false
 
@@ -79,7 +79,7 @@ struct CrashTest: AsyncParsableCommand {
             try run.run { interruption.signal != nil }
         } catch {
             guard let reason = CrashRun.fullDisk(error) else { throw error }
-            // A store cut off by a full disk has no use, and takes up space.
+            // A store whose test was cut short by a full disk is useless, and takes up space.
             if !keep { remove(run, isNew) }
             throw Failure(
                 .ioFailed,

@@ -6,10 +6,10 @@ extension DeadLetterQueue {
     struct Drop: AsyncParsableCommand, Interruptible {
         static let configuration = CommandConfiguration(
             commandName: "drop",
-            abstract: "Discard dead letters: their region will not receive them from this store.",
+            abstract: "Discard dead letters, so that this store never delivers them.",
             discussion: """
-                They count as dropped. 'holdfast lost' keeps listing their positions, with the reason discarded. \
-                Without --yes, only the plan is printed. 'dlq export' saves a copy.
+                Discarded dead letters count as dropped, and 'holdfast lost' lists their positions with the reason \
+                'discarded'. To keep a copy, run 'dlq export' first. Without --yes, only the plan is printed.
 
                 Example:
                   holdfast dlq drop ./store --region eu-west-1 --position 17 --yes
@@ -43,7 +43,7 @@ extension DeadLetterQueue {
 
         private func printPlan(_ selection: EntrySelection, _ found: Set<UInt64>) throws {
             let ranges: [ClosedRange<UInt64>] = found.sorted().reduce(into: []) { $0.extend(by: $1) }
-            // The most ranges that the plan lists; all dead letters are counted.
+            // The plan lists at most this many ranges, but counts all dead letters.
             let named = ranges.prefix(1000)
             let never = "'\(region)' will not receive \(found.count == 1 ? "it" : "them") from this store"
             try format.forObject.printPlan(

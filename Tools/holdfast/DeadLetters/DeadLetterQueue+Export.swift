@@ -8,8 +8,8 @@ extension DeadLetterQueue {
             commandName: "export",
             abstract: "Print dead letters as JSON lines, with keys and values.",
             discussion: """
-                The dead letters are kept. 'append' accepts the lines, for example for another store. Works while \
-                another process has the store open.
+                The dead letters stay in the store. You can pass the output to 'append', for example to queue the \
+                writes in another store. Works while another process has the store open.
 
                 Example:
                   holdfast dlq export ./store --region eu-west-1 > dead.jsonl

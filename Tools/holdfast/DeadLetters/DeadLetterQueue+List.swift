@@ -6,7 +6,7 @@ extension DeadLetterQueue {
     struct List: ParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "list",
-            abstract: "List the dead letters, with the region's reason for refusing them.",
+            abstract: "List the dead letters, with the reason why each was rejected.",
             discussion: """
                 Values are printed only with --values. Works while another process has the store open.
 

@@ -8,14 +8,16 @@ extension DeadLetterQueue {
             commandName: "retry",
             abstract: "Move dead letters back to the end of the queue.",
             discussion: """
-                Each gets a new position. If the queue has a newer write of the same key, the region would end with the \
-                old value. Then nothing is queued, and the exit code is 1. Choose:
+                Each dead letter gets a new position. If the queue has a newer write of the same key, the retried \
+                write would overwrite it with the old value. In that case nothing is queued, and the exit code is 1. \
+                Run the command again with one of these flags:
 
                   --drop-replaced   if a write replaces the whole value of its key
                   --force           if every write counts, or the receiver compares times
 
-                Under 'parkKey', all dead letters of a key must be retried together, because a write is parked again \
-                while its key has another dead letter. A selection with only some of them is refused with exit code 1.
+                Under the 'parkKey' policy, all dead letters of a key must be retried together, because a write is \
+                parked again as long as its key has another dead letter. A selection that includes only some of them \
+                is refused with exit code 1.
 
                 Example:
                   holdfast dlq retry ./store --region eu-west-1 --key user:7
@@ -25,7 +27,7 @@ extension DeadLetterQueue {
         @OptionGroup var changed: Changed
         @Flag(help: "Discard the dead letters whose key has a newer write in the queue, and retry the others.")
         var dropReplaced = false
-        @Flag(help: "Retry all, also behind newer writes of their keys.")
+        @Flag(help: "Retry all selected dead letters, even if newer writes of their keys are queued.")
         var force = false
         @OptionGroup var format: FormatOption
 
@@ -43,7 +45,8 @@ extension DeadLetterQueue {
         func run() async throws {
             let (selection, found) = try changed.find()
             let (retried, dropped, left) = try await argument.withStore { store in
-                // The check runs here, so that it also protects a service of an earlier release.
+                // The tool checks for newer writes itself, so the check also works with a service of an earlier
+                // release.
                 let checked: JSONFields = ["force": store.usesSocket ? nil : true]
                 let retry = GuardedRetry(
                     region,
@@ -77,11 +80,13 @@ extension DeadLetterQueue {
                 return Failure(
                     .other,
                     code: refusal.code,
-                    "Nothing was queued, because '\(region)' would end with old values: "
-                        + "\(counted(UInt64(positions.count), "dead letter")), the first at position \(positions[0]), would "
-                        + "follow newer writes of the same keys. Decide before those are sent. If a write replaces the whole "
-                        + "value of its key, drop the old ones with the command below. If every write counts, or the "
-                        + "receiver compares times or clocks, use --force instead of --drop-replaced.",
+                    """
+                    Nothing was queued, because '\(region)' would end up with old values: \
+                    \(counted(UInt64(positions.count), "dead letter")), the first at position \(positions[0]), would \
+                    follow newer writes of the same keys. Decide before the newer writes are sent. If a write replaces \
+                    the whole value of its key, drop the old ones with the command below. If every write counts, or \
+                    the receiver compares times or clocks, use --force instead of --drop-replaced.
+                    """,
                     next: "\(command) \(selection.words) --drop-replaced",
                     [("region", region.json), ("positions", Array(positions.prefix(Self.positionsListed)).json)]
                 )
@@ -91,16 +96,17 @@ extension DeadLetterQueue {
                     .other,
                     code: refusal.code,
                     "Under 'parkKey', all dead letters of a key must be retried together. Those at positions "
-                        + "\(letters.map(\.position).text)\(more) have the same keys and are not selected, so the retried "
-                        + "ones would be parked again. Nothing was queued.",
+                        + "\(letters.map(\.position).text)\(more) have the same keys and are not selected, so the "
+                        + "retried ones would be parked again. Nothing was queued.",
                     next: "\(command) --key \(shellQuoted(letters[0].write.keyText))",
                     [("region", region.json), ("positions", letters.map(\.position).json)]
                 )
             }
         }
 
-        /// Says that the region may already have newer writes of the same keys; the store does not keep the keys of
-        /// delivered writes.
+        /// Warns that the region may already have newer writes of the same keys.
+        ///
+        /// This cannot be checked, because the store does not keep the keys of delivered writes.
         ///
         /// `first`: The position of the first retried letter.
         /// `dead`, `head`: The positions of all dead letters and of the queue's head, before the retry.
@@ -113,13 +119,13 @@ extension DeadLetterQueue {
             let (passed, parked) = (head - min(head, first), UInt64(dead.count { $0 >= first }))
             guard passed > parked else { return }
             errorOutput(
-                "holdfast: \(counted(passed - parked, "later write has", "later writes have")) left the queue since. If one "
-                    + "had the key of a dead letter, '\(region)' now gets an older value after it, unless its receiver "
-                    + "compares times or clocks."
+                "holdfast: \(counted(passed - parked, "later write has", "later writes have")) already left the queue. "
+                    + "If any had the same key as a retried dead letter, the older value will overwrite it in "
+                    + "'\(region)', unless the receiver compares times or clocks."
             )
         }
 
-        /// The most positions in the JSON object for an error.
+        /// The maximum number of positions in an error's JSON object.
         private static let positionsListed = 1000
     }
 }

@@ -16,7 +16,7 @@ extension DeadLetterQueue {
         )
 
         @OptionGroup var argument: StoreArgument
-        @Option(help: "The region that refused the write.", completion: .regions, transform: regionArgument)
+        @Option(help: "The region that the dead letter belongs to.", completion: .regions, transform: regionArgument)
         var region: RegionID
         @Option(help: "The position that the write had in the queue.")
         var position: UInt64

@@ -7,8 +7,9 @@ struct DeadLetterQueue: ParsableCommand {
         commandName: "dlq",
         abstract: "List dead letters, queue them again, or discard them.",
         discussion: """
-            A dead letter is a write that its region refused as often as 'region replay' allows, whose key has an \
-            earlier dead letter, or that was set aside with 'park'. It is kept with the reason until it is retried or dropped.
+            A write becomes a dead letter when its region has rejected it as often as 'region replay' allows, when its \
+            key already has a dead letter under the 'parkKey' policy, or when you set it aside with 'park'. The store \
+            keeps it, with the reason, until it is retried or dropped.
 
             Examples:
               holdfast dlq list ./store
@@ -20,15 +21,15 @@ struct DeadLetterQueue: ParsableCommand {
     /// The options of the subcommands that change dead letters.
     struct Changed: ParsableArguments {
         @OptionGroup var argument: StoreArgument
-        @Option(help: "The region that has not received them.", completion: .regions, transform: regionArgument)
+        @Option(help: "The region that the dead letters belong to.", completion: .regions, transform: regionArgument)
         var region: RegionID
         @OptionGroup(title: "Filters") var filter: EntryFilter
-        @Flag(help: "Every dead letter of the region.")
+        @Flag(help: "Select every dead letter of the region.")
         var all = false
 
         func validate() throws { try filter.checkGiven(all: all, "dead letters") }
 
-        /// The selected letters; throws if a named position has none, or if a filter selects none.
+        /// Finds the selected dead letters; throws if a given position has none, or if a filter matches none.
         func find() throws -> (selection: EntrySelection, positions: Set<UInt64>) {
             let reader = try argument.openReader()
             let selection = try filter.selection(at: try QueueScan(reader, argument.store).now)
@@ -44,7 +45,7 @@ struct DeadLetterQueue: ParsableCommand {
         @OptionGroup var argument: StoreArgument
         @OptionGroup var regions: RegionFilter
         @OptionGroup(title: "Filters") var filter: EntryFilter
-        @Option(help: "The most dead letters to print, over all regions.")
+        @Option(help: "The maximum number of dead letters to print, across all regions.")
         var limit: Int?
         @Flag(help: .hidden)
         var all = false
@@ -81,20 +82,21 @@ struct DeadLetterQueue: ParsableCommand {
 }
 
 extension EntrySelection {
-    /// Throws if `found` lacks a named position, or if a filter selects no dead letter.
+    /// Throws if a requested position is not in `found`, or if a filter matches no dead letter.
     func checkLetters(_ found: Set<UInt64>, _ region: RegionID, _ store: String) throws {
         let missing = positions.subtracting(found).sorted()
         guard !missing.isEmpty || !isAll && found.isEmpty else { return }
         let ofKey = key.flatMap { self == Self(key: $0) ? "of key '\(String(decoding: $0, as: UTF8.self))'" : nil }
         throw Failure(
             .notFound,
-            "Region '\(region)' has no dead letter \(missing.first.map { "at position \($0)" } ?? ofKey ?? "that matches").",
+            "Region '\(region)' has no dead letter "
+                + "\(missing.first.map { "at position \($0)" } ?? ofKey ?? "that matches").",
             next: "holdfast dlq list \(shellQuoted(store)) --region \(region)",
             [("region", region.json), ("positions", missing.json)]
         )
     }
 
-    /// The selection as the store takes it; `found` are the positions that it selects.
+    /// Converts the selection to the form that the store accepts; `found` holds the matching positions.
     func letters(_ found: Set<UInt64>) -> DeadLetterSelection {
         if let key, self == Self(key: key) { return .key(key) }
         return isAll ? .all : .positions(found)

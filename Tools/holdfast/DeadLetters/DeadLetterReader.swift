@@ -2,7 +2,7 @@ import Holdfast
 import StoreTools
 
 extension StoreReader {
-    /// The most dead letters that one transaction reads.
+    /// The maximum number of dead letters that one transaction reads.
     private static let lookEntries = 1024
 
     /// Calls `body` with each selected dead letter of a region, in the order of the positions, until it returns false.
@@ -25,7 +25,7 @@ extension StoreReader {
         }
     }
 
-    /// The dead letters that one transaction finds, and the position at which the next one must go on.
+    /// Reads one page of dead letters in one transaction, and returns it with the position of the next page.
     private func deadLetters(_ region: RegionID, from start: UInt64) throws(HoldfastError) -> (
         letters: [DeadLetter], next: UInt64?
     ) {

@@ -13,10 +13,10 @@ private struct StoreFile {
     /// Whether the owner's group can read and write it.
     var isForGroup: Bool { mode & 0o060 == 0o060 }
 
-    /// Reads the attributes; nil if there is no such file, or only a link.
+    /// Reads the attributes; nil if the file does not exist or is a symbolic link.
     init?(_ path: String, _ name: String = "") {
         let attributes = FileSystem.isLink(path) ? nil : try? FileManager.default.attributesOfItem(atPath: path)
-        // The type of the numbers depends on whether all of Foundation is in the program.
+        // The numbers are `Int` or `UInt`, depending on whether the program links all of Foundation.
         func number(_ key: FileAttributeKey) -> Int? {
             (attributes?[key] as? Int) ?? (attributes?[key] as? UInt).map { Int($0) }
         }
@@ -39,7 +39,7 @@ extension Diagnostics {
 
     /// Finds files that every user of the machine can open.
     ///
-    /// Access through the group is intended: volumes of Kubernetes give it to a service that does not own the files.
+    /// Group access is not reported: Kubernetes volumes rely on it for a service that does not own the files.
     mutating func checkPermissions() {
         guard let directory = StoreFile(FileSystem.realPath(store)) else { return }
         let files = [directory] + files
@@ -55,7 +55,8 @@ extension Diagnostics {
             .warn,
             "permissions",
             "Every user of this machine has access: \(open.text).",
-            "If the service runs as \(users.replacing(" and ", with: " or in ")), run: chmod -R o= \(shellQuoted(store))"
+            "If the service runs as \(users.replacing(" and ", with: " or in ")), run: chmod -R o= "
+                + "\(shellQuoted(store))"
         )
     }
 
@@ -73,8 +74,8 @@ extension Diagnostics {
         note(
             .fail,
             "owner",
-            "data.mdb belongs to user \(data.owner), but root created \(foreign.map(\.name).text), so the service cannot open the "
-                + "store.",
+            "data.mdb belongs to user \(data.owner), but root created \(foreign.map(\.name).text), so the service "
+                + "cannot open the store.",
             "As root, run: chown \(rest) && chmod \(rest)"
         )
     }

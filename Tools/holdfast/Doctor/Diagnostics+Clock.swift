@@ -28,7 +28,7 @@ extension Diagnostics {
             found.append(
                 "The machine's clock went forward by \(durationText(clock.skipped)) over a restart. If that is right, "
                     + "entries for \(waiting.map(\.region).text) are older than their limit allows. They are kept, "
-                    + "because this time does not count."
+                    + "because the skipped time does not count towards age limits."
             )
         }
         guard !found.isEmpty else {

@@ -2,7 +2,7 @@ import Holdfast
 import Platform
 
 extension Diagnostics {
-    /// How long a queue of a store in use is watched, to see whether entries leave it.
+    /// How long to observe the queues of a store that is in use, to see whether entries leave them.
     private static let watchMilliseconds: Int64 = 1000
 
     mutating func examineRegions(_ state: StoreState, _ reader: StoreReader) {
@@ -32,9 +32,9 @@ extension Diagnostics {
         note(.warn, "region \(queue.region)", message, action)
     }
 
-    /// Says how to make a change, which depends on who can change the store now.
+    /// Returns advice on how to run a command, which depends on which process has the store open.
     ///
-    /// `verb`: The words of the command before the store's path; `rest`: those after it.
+    /// `verb`: The subcommand, which precedes the store's path. `rest`: The arguments that follow the path.
     private func advice(_ verb: String, _ rest: String, _ state: StoreState) -> String {
         let command = "holdfast \(verb) \(shellQuoted(store)) \(rest)"
         let place = StoreLocation(store)
@@ -42,13 +42,13 @@ extension Diagnostics {
             return "Run: \(command)"
         }
         guard state.superblock.mode == .local else {
-            return "This store belongs to a replica, so ask that: holdfast-node status --node URL"
+            return "This store belongs to a replica, so ask its node: holdfast-node status --node URL"
         }
         guard holder != nil else { return "Run: \(command)" }
-        return "Run this, and restart the process that has the store open meanwhile: \(command) --wait 1h"
+        return "Run this command, and while it waits, restart the process that has the store open: \(command) --wait 1h"
     }
 
-    /// With a write-ahead log, the database's own position shows whether it lacks writes, whatever its queue has dropped.
+    /// Under write-ahead replication, checks the database's own position for missing writes, not the queue's losses.
     private mutating func checkDatabase(_ queue: QueueStatistics, _ state: StoreState) {
         guard let problem = state.walProblem(of: queue, in: store) else { return }
         note(
@@ -63,8 +63,8 @@ extension Diagnostics {
         guard state.wal == nil, let late = state.superblock.outbox?.late[queue.region] else { return }
         warn(
             queue,
-            "\(counted(late.count, "write")) from this region's outbox arrived after it had been replaced as the primary, "
-                + "the last at \(timeText(late.last)). Late updates and deletions overwrite newer ones.",
+            "\(counted(late.count, "write")) from this region's outbox arrived after it had been replaced as the "
+                + "primary, the last at \(timeText(late.last)). Late updates and deletions overwrite newer ones.",
             "Unless all your writes can be applied in any order, compare the databases, and move to write-ahead "
                 + "replication."
         )
@@ -84,7 +84,7 @@ extension Diagnostics {
             warn(queue, "Entries that this region never received: \(gone.text).", "Run: holdfast lost \(rest)")
         }
         if problems.contains(.deadLetters) {
-            let message = "This region has \(counted(queue.dead, "dead letter")): writes that it refused."
+            let message = "This region has \(counted(queue.dead, "dead letter")): writes that it rejected."
             warn(queue, message, "Run: holdfast dlq list \(rest)")
         }
     }
@@ -95,28 +95,35 @@ extension Diagnostics {
             limits.entriesMax.map { "\(queue.entries) of at most \($0) entries" },
             limits.bytesMax.map { "\(bytesText(queue.storedBytes)) of at most \(bytesText($0))" },
             limits.ageMaxMilliseconds.map {
-                "an oldest entry of \(durationText(queue.oldestMilliseconds(at: state.now))), of at most \(durationText(Int64(clamping: $0)))"
+                """
+                an oldest entry aged \(durationText(queue.oldestMilliseconds(at: state.now))), with a limit of \
+                \(durationText(Int64(clamping: $0)))
+                """
             },
         ]
-        warn(queue, "Its queue has \(uses.compactMap(\.self).joined(separator: ", and ")).", "Replay and acknowledge.")
+        warn(
+            queue,
+            "Its queue has \(uses.compactMap(\.self).joined(separator: ", and ")).",
+            "Deliver the queued writes, or raise the limit with 'holdfast region limits'."
+        )
     }
 
-    /// Says how to make room on a full disk by giving up half of the longest queue.
+    /// Advises how to free space on a full disk by dropping half of the largest queue.
     private mutating func adviseRoom(_ queue: QueueStatistics, _ state: StoreState) {
         let change = "\(queue.region) --bytes \(queue.storedBytes / 2) --overflow dropOldest"
         warn(
             queue,
             "Its queue takes \(bytesText(queue.storedBytes)) of the full disk.",
-            "If the region can get its data by other means, give up the oldest writes. "
+            "If the region can get its data by other means, drop the oldest writes. "
                 + advice("region limits", change, state)
         )
     }
 
     // MARK: Delivery
 
-    /// The regions whose queues have entries, but whose head does not move.
+    /// The regions whose queues are stalled: they have entries, but their head does not advance.
     private func standing(_ state: StoreState, _ reader: StoreReader) -> Set<RegionID> {
-        // Nobody sends the queues of a backup, and the files of a stopped replica do not show what the others do.
+        // A backup's queues are never replayed, and a stopped replica's files do not show the progress of the others.
         guard state.superblock.mode == .local || holder != nil, state.superblock.backedUp == nil else { return [] }
         let waiting = state.queues.filter { $0.entries > 0 && !$0.isPaused }
         guard holder != nil, !waiting.isEmpty else { return Set(waiting.map(\.region)) }
@@ -139,33 +146,33 @@ extension Diagnostics {
         )
     }
 
-    /// `error`: That of the last send, if the store's service knows it.
+    /// `error`: The error of the last send, if the store's service knows it.
     private mutating func explainStall(_ queue: QueueStatistics, _ state: StoreState, _ error: String?) {
-        // The queue of a diverged database stands still by design, and that region has been reported already.
+        // The queue of a diverged database is stalled by design, and that region has been reported already.
         guard state.wal == nil || !queue.needsResync else { return }
         let waiting = counted(queue.entries, "entry waits", "entries wait")
         if queue.attempts > 0 {
             let times = counted(UInt64(queue.attempts), "time")
             let remedy =
                 state.wal == nil
-                ? "Mend the receiver, or set refused writes aside. "
+                ? "Fix the receiver, or turn rejected writes into dead letters. "
                     + advice("region replay", "--region \(queue.region) --attempts-max 5 --exhausted park", state)
                 : "Fix the cause, such as an older version of your program; the entry is retried until it applies."
             warn(
                 queue,
-                "The region has refused the write at position \(queue.headPosition) \(times), and \(waiting).",
-                "The log of the sending process has the region's answer. \(remedy)"
+                "The region has rejected the write at position \(queue.headPosition) \(times), and \(waiting).",
+                "The log of the sending process has the region's response. \(remedy)"
             )
         } else if let error {
             warn(
                 queue,
                 "\(waiting), and the last send has failed: \(error).",
-                "Check the region's receiver. Sends are repeated."
+                "Check the region's receiver. Failed sends are retried."
             )
         } else if holder == nil, (try? FileLock.isHeld(TransientStore.lockPath(store, queue.region))) == true {
             warn(
                 queue,
-                "\(waiting). 'holdfast replay' is running for this region, and does not get through.",
+                "\(waiting). 'holdfast replay' is running for this region, but cannot deliver them.",
                 "The output of that command has the reason."
             )
         } else if holder == nil {
@@ -179,8 +186,8 @@ extension Diagnostics {
             warn(
                 queue,
                 "\(waiting), the oldest for \(age), and none has left the queue within a second.",
-                "The region is away, or the process that has the store open does not send this queue: its log says "
-                    + "which. Run: holdfast queues \(shellQuoted(store)) --watch"
+                "Either the region is unreachable, or the process that has the store open does not replay this queue. "
+                    + "Its log shows which. Run: holdfast queues \(shellQuoted(store)) --watch"
             )
         }
     }
@@ -198,8 +205,8 @@ extension Diagnostics {
         let pending = queue.entries > 0 ? " --maximum-pending \(most)" : ""
         warn(
             queue,
-            "\(message): it cannot lead until it is readmitted. "
-                + "\(counted(queue.entries, "write is", "writes are")) still on the way to it.",
+            "\(message): it cannot become the primary until it is readmitted. "
+                + "\(counted(queue.entries, "write is", "writes are")) still queued for it.",
             advice("region readmit", "--region \(status.region)\(pending)", state)
         )
     }

@@ -48,7 +48,7 @@ struct Diagnostics {
             let text = "\(bytesText(free)) are free."
             isDiskFull = free < Self.freeBytesNone
             if isDiskFull {
-                note(.fail, "free space", text, "Free disk space: appends fail, acknowledgements are next.")
+                note(.fail, "free space", text, "Free disk space: appends fail, and acknowledgements may fail next.")
             } else if free < Self.freeBytesLow {
                 note(.warn, "free space", text, "Free disk space, or acknowledge entries and run 'holdfast compact'.")
             } else {
@@ -83,7 +83,7 @@ struct Diagnostics {
             } else if FileSystem.isDirectory(file) {
                 let (verdict, effect): (Verdict, String) =
                     name == "reserve"
-                    ? (.warn, "no space is kept for acknowledgements on a full disk")
+                    ? (.warn, "no space is reserved for acknowledgements on a full disk")
                     : (.fail, "the store cannot be opened")
                 let action = "Move it away; the file is created again when the store is opened."
                 note(verdict, "files", "'\(file)' is a directory, so \(effect).", action)

@@ -5,11 +5,13 @@ import Platform
 struct Doctor: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "doctor",
-        abstract: "Examine a store, its disk and its settings, and advise what to do.",
+        abstract: "Diagnose a store, its disk and its settings, and suggest fixes.",
         discussion: """
             This changes nothing, takes no lock, and works while another process has the store open. The exit code is \
-            0 unless a check fails. Entries dropped by a limit and dead letters discarded with 'dlq drop' both count \
-            as dropped; 'holdfast lost' lists them with the reason. With the URL of a node, only the data and the regions are checked.
+            0 unless a check fails. Given the URL of a node, it checks only the data and the regions.
+
+            Entries dropped by a limit and dead letters discarded with 'dlq drop' both count as dropped; 'holdfast \
+            lost' lists them with the reason.
 
             Example:
               holdfast doctor ./store

@@ -9,13 +9,14 @@ struct Dump: ParsableCommand, Interruptible {
         commandName: "dump",
         abstract: "Print the whole content of a store as JSON lines.",
         discussion: """
-            The output has a header, the queued entries, all other rows, and a trailer with the count and a digest. \
-            'load' creates a store from it. The command works while another process writes: the header fixes the last \
-            position of each region, and the trailer lists the entries that were acknowledged meanwhile.
+            The output consists of a header, the queued entries, all other rows of the store, and a trailer with the \
+            entry count and a digest. 'load' creates a store from it. The command works while another process writes \
+            to the store: the header records the last position to dump for each region, and the trailer lists the \
+            entries that were acknowledged during the dump.
 
-            If entries were drained, parked or dropped before they could be read, the dump ends with exit code 75: run \
+            If entries are drained, parked or dropped before they can be read, the dump stops with exit code 75. Run \
             it again, use --consistent, or dump a copy made by 'holdfast backup'. If a block is damaged or missing, or \
-            a region's row is older than its queue, the dump ends there with exit code 65.
+            a region's metadata row is older than its queue, the dump stops at that point with exit code 65.
 
             Examples:
               holdfast dump ./store > store.jsonl
@@ -26,7 +27,7 @@ struct Dump: ParsableCommand, Interruptible {
     @OptionGroup var argument: StoreArgument
     @Flag(help: "Print only the entries; the output cannot be loaded.")
     var entriesOnly = false
-    @Flag(help: "Dump one consistent state; refused while another process has the store open.")
+    @Flag(help: "Dump one consistent snapshot. Fails if another process has the store open.")
     var consistent = false
     @Option(help: "How values are printed.")
     var values = ByteForm.base64
@@ -79,7 +80,7 @@ struct Dump: ParsableCommand, Interruptible {
         guard let row = header.regionRows[name] else { return [] }
         let queue = QueueReader(reader, name, row, beyond: region.beyond)
         var left: [ClosedRange<UInt64>] = []
-        // Reading an option for each entry takes too long.
+        // Read the option once, because its property wrapper is too slow to access for each entry.
         let values = values.form
         if region.through >= region.head {
             let range = region.head...region.through
@@ -109,7 +110,7 @@ struct Dump: ParsableCommand, Interruptible {
 
     /// Returns the positions in a gap that were acknowledged after the header was read.
     ///
-    /// Throws for a gap that the rows of the header do not explain, because a load uses those rows.
+    /// Throws if the counters in the header's rows do not account for the gap, because `load` restores those rows.
     private func explain(
         _ positions: ClosedRange<UInt64>,
         _ region: RegionID,
@@ -133,7 +134,7 @@ struct Dump: ParsableCommand, Interruptible {
         return left
     }
 
-    /// How entries left the queue between two readings of its row, other than by acknowledgement; nil where none did.
+    /// Describes how entries left the queue between two reads of its row, other than by acknowledgement; else nil.
     private static func otherwise(_ before: RegionRow, _ now: RegionRow?) -> String? {
         guard let now = now?.counters else { return "the region was removed" }
         let before = before.counters
@@ -191,7 +192,7 @@ struct DumpPrinter {
     func flush() throws { try output.flush() }
 }
 
-/// A digest over lines: the XXH3-128 hash of the previous digest and the next line.
+/// A hash chain over lines: each step is the XXH3-128 hash of the previous digest and the next line.
 struct LineDigest {
     private var digest = Hash128.zero
 

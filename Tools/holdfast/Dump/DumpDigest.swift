@@ -1,15 +1,16 @@
 import TextFormats
 
-/// Computes the digest of a dump that is being loaded, also if another JSON program has rewritten it.
+/// Computes the digest of a dump that is being loaded, even if another JSON processor has reformatted it.
 ///
-/// The digest in the trailer covers the lines as `dump` printed them. Other programs change the whitespace, the order of
-/// the fields, the escapes and the notation of numbers. So a changed object is first put back into the printed form.
+/// The digest in the trailer covers the lines as `dump` printed them. Other programs change the whitespace, the order
+/// of the fields, the escapes and the notation of numbers, so a changed object is first normalised to the form that
+/// `dump` prints.
 struct DumpDigest {
-    /// The digest of the lines as they are; it does not depend on how the release that wrote them escaped text.
+    /// The digest of the lines as read; it matches even if the release that wrote them escaped text differently.
     private var verbatim = LineDigest()
-    /// The digest of the restored lines; nil while all of them were unchanged.
+    /// The digest of the normalised lines; nil as long as normalising has changed none of them.
     private var restored: LineDigest?
-    /// Whether the header was unchanged; nil before it.
+    /// Whether the header was already in the form that `dump` prints; nil until it has been read.
     private var keepsLayout: Bool?
 
     /// The fields of all kinds of objects, in the order in which `dump` prints them.
@@ -28,8 +29,8 @@ struct DumpDigest {
 
     mutating func take(_ object: InputObject) {
         let text = Array(object.text)
-        // A program that has kept the header's layout changes only strings, and only those beyond plain ASCII. This
-        // saves parsing most lines of an unchanged dump a second time.
+        // Fast path: a program that preserved the header's layout can have changed only strings with escapes or
+        // non-ASCII characters. Most lines of an unchanged dump therefore need not be parsed a second time.
         let isPlain = keepsLayout == true && object.isAlone && !text.contains { $0 >= 0x7F || $0 == UInt8(ascii: "\\") }
         let printed = isPlain ? text : (try? JSON(object)).map { Self.printedForm($0).text } ?? text
         if keepsLayout == nil { keepsLayout = printed == text }

@@ -9,10 +9,12 @@ struct Load: ParsableCommand, Interruptible {
         commandName: "load",
         abstract: "Create a new store from the output of 'dump'.",
         discussion: """
-            The new store has a new identity; everything else is as in the dump. The store is marked incomplete until \
-            the trailer has been read and verified, so no command opens it before. If the load fails, the store is \
-            removed. After the trailer, only blank lines may follow. The dump may be in UTF-16, have other line ends, \
-            or have passed through another JSON program, such as jq, because the digest covers the content.
+            The new store gets a new identity, and everything else is as in the dump. The store is marked incomplete \
+            until the trailer has been read and verified, so no command can open it earlier. If the load fails, the \
+            store is removed. Only blank lines may follow the trailer.
+
+            The digest covers the content, not the formatting, so the dump may have been converted to UTF-16 or to \
+            other line endings, or passed through a JSON processor such as jq.
 
             Examples:
               holdfast load ./new-store store.jsonl
@@ -22,7 +24,7 @@ struct Load: ParsableCommand, Interruptible {
 
     @Argument(help: "The new store's directory, which must be empty or not exist yet.", completion: .directory)
     var store: String
-    @Argument(help: "The dump file; default or '-': standard input.", completion: .file())
+    @Argument(help: "The dump file to read (default or '-': standard input).", completion: .file())
     var file: String?
     @OptionGroup var format: FormatOption
 
@@ -154,9 +156,9 @@ extension StoreLoader {
         try self.init(path, regions: regions)
     }
 
-    /// Adds an entry that 'dump' printed on one line; returns false for anything else, also for a malformed entry.
+    /// Adds an entry that `dump` printed on one line; returns false for anything else, including a malformed entry.
     ///
-    /// `last`: The names in the last entry, which are usually the same and need no second check.
+    /// `last`: The region and origin of the previous entry, which usually repeat and then need no validation.
     fileprivate func takeEntry(
         _ object: InputObject,
         _ last: inout (region: RegionID, origin: RegionID)?

@@ -8,13 +8,14 @@ struct Diff: ParsableCommand {
         commandName: "diff",
         abstract: "Compare two stores, and show the writes that only one of them has.",
         discussion: """
-            A table begins with a summary, and then lists the first ranges of writes: queued in one store only, with \
-            their state in the other (never accepted, left the queue, forgotten); accepted in one store only; or \
-            queued in both with different content. Positions are given where they are comparable. Other differences \
-            have a row 'state'. The other formats list all ranges, or with --summary only their sums.
+            The table format prints a summary, followed by the first ranges of writes that differ. The writes of a \
+            range are queued in only one store, were accepted by only one store, or are queued in both with different \
+            content. For writes that are queued in only one store, the row gives their state in the other: never \
+            accepted, left the queue, or forgotten. Positions are shown where they are comparable. Any other \
+            difference appears as a 'state' row. The other formats list all ranges, or only the totals with --summary.
 
-            Each store can be a backup or a replica's directory, and is checked first. A store in use is compared as \
-            of one commit. The exit code is 0 if the stores are equal, and 1 if they differ.
+            Either store can be a backup or a replica's directory, and both are checked first. A store that is in use \
+            is compared as of one commit. The exit code is 0 if the stores are equal, and 1 if they differ.
 
             Examples:
               holdfast diff ./store ./backup
@@ -26,11 +27,11 @@ struct Diff: ParsableCommand {
     var first: String
     @Argument(help: "The second store's directory, which the output calls b.", completion: .directory)
     var second: String
-    @Option(help: "Only this region.", completion: .regions, transform: regionArgument)
+    @Option(help: "Compare only this region.", completion: .regions, transform: regionArgument)
     var region: RegionID?
     @Flag(help: "Print only the summary.")
     var summary = false
-    @Option(help: "The most ranges to list; default: 20 in a table, otherwise all.")
+    @Option(help: "The maximum number of ranges to list (default: 20 in a table, otherwise all).")
     var limit: Int?
     @OptionGroup var waiting: WaitOption
     @OptionGroup var format: FormatOption
@@ -50,7 +51,7 @@ struct Diff: ParsableCommand {
         if let region, regions.isEmpty { throw HoldfastError.unknownRegion(region).at(here.reader.path) }
         let (format, printer) = (format.forList, ListPrinter(format.forList))
         let most = summary ? 0 : limit ?? (format == .table ? 20 : .max)
-        // A table's rows wait for the summary, which is complete only at the end.
+        // Buffer a table's rows, because the summary is printed first but is complete only at the end.
         var (sums, waiting, ranges) = (DiffSummary(), [[Field]](), 0)
         func list(_ row: [Field]) throws { if format == .table { waiting.append(row) } else { try printer.row(row) } }
         for region in regions {

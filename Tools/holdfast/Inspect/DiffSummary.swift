@@ -55,7 +55,7 @@ struct DiffSummary {
         case (.content, _): "\(queued) in both, with different content"
         case (.left, _): "\(counted(sum.writes, "write")) left the queue in \(here), and never reached \(there)"
         case (.queued, .left): "\(queued) only in \(here), and left the queue in \(there)"
-        case (.queued, .forgotten): "\(queued) only in \(here), and older than \(there) remembers"
+        case (.queued, .forgotten): "\(queued) only in \(here), and older than the identities that \(there) remembers"
         case (.queued, _): "\(queued) only in \(here), and never reached \(there)"
         }
     }

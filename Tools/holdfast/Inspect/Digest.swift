@@ -8,10 +8,12 @@ struct Digest: ParsableCommand {
         commandName: "digest",
         abstract: "Print a digest of a store's contents, which does not depend on the layout of its file.",
         discussion: """
-            The digest covers every entry ever queued, positions, counters, limits, received identities, lost entries, \
-            the controller and its history. It does not cover the store's identity, its blocks and its free space. So \
-            a copy, a compacted store and a restored backup have the same digest, and so have two stores with the same \
-            history. The store gets a full check first, and must be closed (otherwise exit code 75).
+            The digest covers every entry that was ever queued, the positions, counters and limits, the identities of \
+            accepted writes, the lost entries, and the controller's state and history. It does not cover the store's \
+            identity, the division of entries into blocks, or free space. A copy, a compacted store and a backup \
+            therefore have the same digest, as do two stores with the same history. A restored store differs if the \
+            restore marked regions as needing a resynchronisation. The command runs a full check first, and exits with \
+            code 75 if another process has the store open.
 
             Examples:
               holdfast digest ./store
@@ -21,7 +23,7 @@ struct Digest: ParsableCommand {
     )
 
     @OptionGroup var argument: StoreArgument
-    @Option(help: "Only the digest of this region.", completion: .regions, transform: regionArgument)
+    @Option(help: "Print only the digest of this region.", completion: .regions, transform: regionArgument)
     var region: RegionID?
     @OptionGroup var format: FormatOption
 

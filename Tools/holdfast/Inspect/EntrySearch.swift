@@ -2,7 +2,7 @@ import ArgumentParser
 import Holdfast
 import TextFormats
 
-/// Finds one queued entry, or throws an error that says what has become of it.
+/// Finds one queued entry, or throws an error that says what happened to it.
 struct EntrySearch {
     let reader: StoreReader
     let store: String
@@ -42,7 +42,7 @@ struct EntrySearch {
             throw Failure.damaged(store, "Position \(position) of region '\(region)' cannot be read: \(damage).")
         }
         guard !gaps.missing(in: position...position).isEmpty else { return nil }
-        throw Failure.missing(region, [position...position], store, " Why is not recorded.")
+        throw Failure.missing(region, [position...position], store, " No reason is recorded.")
     }
 
     func entry(origin: RegionID, incarnation: UInt64?, sequence: UInt64) throws -> QueueEntry {
@@ -85,7 +85,8 @@ struct EntrySearch {
                 throw failure(.deadLetter, "\(subject) \(WriteFate.deadLetter.text).", letter.position)
             }
             let after = try state()
-            // A retry can have moved the write from the dead letters to the part of the queue that was not read.
+            // A concurrent retry may have moved the write from the dead letters to a part of the queue that was not
+            // scanned. In that case, search again.
             if after.retried == before.retried { throw failure(after.fate, "\(subject) \(after.fate.text).", nil) }
         }
     }

@@ -5,11 +5,12 @@ import TextFormats
 struct Get: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "get",
-        abstract: "Print one entry with its value, or say what became of it.",
+        abstract: "Print one entry with its value, or report what happened to it.",
         discussion: """
-            Name the entry by its position, or by the identity of its write. If it is not queued, the exit code is 66, \
-            and the message says whether it was delivered, is a dead letter, or left in another way. With --format \
-            json, the error has that in its field 'fate'. Works while another process has the store open.
+            Select the entry by its position, or by the identity of its write. If it is not queued, the exit code is \
+            66, and the message says whether it was delivered, became a dead letter, or left the queue in another way. \
+            With --format json, the error's 'fate' field has this information. Works while another process has the \
+            store open.
 
             Examples:
               holdfast get ./store --region eu-west-1 --position 17 --values utf8
@@ -24,9 +25,11 @@ struct Get: ParsableCommand {
     var position: UInt64?
     @Option(help: "The origin of the write.", completion: .regions, transform: regionArgument)
     var origin: RegionID?
-    @Option(help: ArgumentHelp("The write's incarnation; needed if several have the sequence.", valueName: "n"))
+    @Option(
+        help: ArgumentHelp("The write's incarnation; required if several have this sequence number.", valueName: "n")
+    )
     var incarnation: UInt64?
-    @Option(help: ArgumentHelp("The write's sequence.", valueName: "n"))
+    @Option(help: ArgumentHelp("The write's sequence number.", valueName: "n"))
     var sequence: UInt64?
     @Option(help: "How the value is printed.")
     var values = ByteForm.base64

@@ -7,10 +7,10 @@ struct History: ParsableCommand {
         commandName: "history",
         abstract: "List the events in the store's history, oldest first.",
         discussion: """
-            The history has the latest events, as many as the configuration keeps. Before them come the last 256 \
-            changes each of the acting primary, of regions' states and of the configuration. It also has the last 128 \
-            uses of 'drop', 'park' and 'move'. These and failovers have their caller and their reason. Works while \
-            another process has the store open.
+            The history holds the most recent events, up to its configured capacity. Some events are kept for longer: \
+            the last 256 changes of the primary, the last 256 changes of a region's state, the last 256 configuration \
+            changes, and the last 128 uses of 'drop', 'park' and 'move'. Failovers and uses of these three subcommands \
+            are listed with their caller and reason. Works while another process has the store open.
 
             Example:
               holdfast history ./store --region eu-west-1 --limit 20

@@ -22,8 +22,8 @@ struct Info: ParsableCommand {
     @OptionGroup var argument: StorePath
     @Option(
         help: """
-            Default: a table on a terminal, otherwise JSON. With json and jsonl, \
-            errors are JSON on standard error.
+            The output format (default: a table on a terminal, otherwise JSON). With json and jsonl, errors are \
+            printed as JSON on standard error.
             """
     )
     var format: InfoFormat?

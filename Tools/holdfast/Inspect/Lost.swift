@@ -6,13 +6,15 @@ import TextFormats
 struct Lost: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "lost",
-        abstract: "List the entries that left a queue without being received.",
+        abstract: "List the entries that left a queue without being delivered.",
         discussion: """
             Each row is a range of positions with its reason: dropped to make room, expired, removed with its region, \
-            damaged, missing, deleted with 'drop', parked with 'park', or discarded with 'dlq drop'. 'queues' counts \
-            dropped, expired, deleted and discarded entries as dropped, and damaged and missing ones as lost. Parked \
-            entries became dead letters, and may have been queued again since. The bytes of damaged blocks are kept; \
-            --values prints them. The list includes removed regions. Works while another process has the store open.
+            damaged, missing, deleted with 'drop', parked with 'park', or discarded with 'dlq drop'. The list includes \
+            regions that have been removed. Works while another process has the store open.
+
+            'queues' counts dropped, expired, deleted and discarded entries as dropped, and damaged and missing \
+            entries as lost. Parked entries became dead letters, and may have been queued again since. The store keeps \
+            the bytes of damaged blocks, and --values prints them.
 
             Examples:
               holdfast lost ./store --region eu-west-1
@@ -21,9 +23,9 @@ struct Lost: ParsableCommand {
     )
 
     @OptionGroup var argument: StorePath
-    @Option(help: "Only entries for this region.", completion: .regions, transform: regionArgument)
+    @Option(help: "List only the entries of this region.", completion: .regions, transform: regionArgument)
     var region: RegionID?
-    @Option(help: "The most rows to list.")
+    @Option(help: "The maximum number of rows to list.")
     var limit: Int?
     @Option(help: "How the bytes of damaged blocks are printed.")
     var values = ValueForm.lengthAndHash

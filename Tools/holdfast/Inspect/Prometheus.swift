@@ -12,7 +12,7 @@ enum ToolMetricName: String, CaseIterable {
     case fileBytes = "holdfast_data_file_bytes"
     case freeBytes = "holdfast_data_file_free_bytes"
 
-    /// The help text of the metric, the same as in the article "Metrics".
+    /// The help text of the metric, which must match `Documentation/Metrics.md`.
     var help: String {
         switch self {
         case .storeInfo: "Always 1; its labels describe the store."

@@ -1,9 +1,10 @@
 import Holdfast
 import TextFormats
 
-/// The blocks of one queue, read in short transactions: none stays open while the entries are printed.
+/// Reads the blocks of one queue in short transactions, so that none stays open while entries are printed.
 ///
-/// Between two of them, a process that writes the store can merge neighbouring blocks.
+/// A concurrent writer can merge adjacent blocks between two transactions. The scans therefore track positions rather
+/// than blocks, and leave out the entries of a merged block that they have already returned.
 final class QueueReader {
     /// The entries of a block, damage, or a gap.
     enum Block {
@@ -23,10 +24,10 @@ final class QueueReader {
     let head: UInt64
     /// The position after the last queued entry.
     let end: UInt64
-    /// The first block at or after ``end``, where the region's row is older than its queue.
+    /// The first block at or after ``end``; set only if the region's row is older than its queue.
     let beyond: UInt64?
 
-    /// How many positions the first step backwards covers.
+    /// The initial number of positions that one step of a backward scan covers.
     private static let keysInLook: UInt64 = 4096
 
     /// `beyond`: The first block at or after the end of the queue, from the transaction that read `row`.
@@ -40,10 +41,10 @@ final class QueueReader {
         end = row.nextPosition
     }
 
-    /// The recorded reasons for missing positions; entries that have left the queue since then count as acknowledged at
-    /// its head.
+    /// Returns the recorded reasons for missing positions.
     ///
-    /// The reasons are read again only if the last ones do not explain `positions`, since a queue can have many gaps.
+    /// Entries that have left the queue since the reader was created count as acknowledged at its head. A queue can
+    /// have many gaps, so the result is cached, and read again only if it does not explain `positions`.
     func gaps(at positions: ClosedRange<UInt64>) throws(HoldfastError) -> QueueGaps {
         if let knownGaps, knownGaps.areNoted(positions) { return knownGaps }
         let gaps = try reader.withSnapshot { (view) throws(HoldfastError) in try view.gaps(of: region, queue: queue) }
@@ -51,7 +52,7 @@ final class QueueReader {
         return gaps
     }
 
-    /// The error for a block after the end of the queue; nil where no block is found there.
+    /// The error for a block after the end of the queue; nil if there is no such block.
     func failureBeyond(_ store: String) -> Failure? { beyond.map { .beyond(region, end: end, block: $0, store) } }
 
     /// Calls `body` with each block that can hold a position of `range`, and each gap in it, in order, until it returns
@@ -87,7 +88,7 @@ final class QueueReader {
         if let next, next <= range.upperBound { _ = try body(.gap(next...range.upperBound)) }
     }
 
-    /// Does the same from the last block to the first.
+    /// Like ``forward(_:_:)``, but from the last block to the first.
     func backward(_ range: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws {
         let lowest = Self.earliestKey(of: range.lowerBound)
         var (end, width) = (range.upperBound, Self.keysInLook)
@@ -117,10 +118,10 @@ final class QueueReader {
         if told > range.lowerBound { _ = try body(.gap(range.lowerBound...(told - 1))) }
     }
 
-    /// Removes the last positions, and reads their blocks.
+    /// Removes positions from the end of `positions`, and reads their blocks.
     ///
-    /// It reads many small blocks at once, because each look at a store in use also reads the journal. Blocks that have
-    /// left the queue since their positions were read are left out.
+    /// It reads many small blocks in one transaction, because each snapshot of a store that is in use also reads the
+    /// journal. Blocks that have left the queue since their positions were read are omitted.
     private func takeLast(
         of positions: inout ArraySlice<UInt64>
     ) throws(HoldfastError) -> [Found] {
@@ -138,7 +139,7 @@ final class QueueReader {
         }
     }
 
-    /// The block that has a position, and begins before it; nil if there is none.
+    /// The block that contains `position`; nil if there is none.
     private func block(with position: UInt64) throws(HoldfastError) -> Found? {
         let start = try reader.withSnapshot { (view) throws(HoldfastError) in
             try view.blockStart(of: queue, at: position)
@@ -158,7 +159,7 @@ final class QueueReader {
 
     private typealias Found = (position: UInt64, stored: Result<VerifiedBlock, FormatError>)
 
-    /// The blocks that begin within a range; not all of them if they are large.
+    /// The blocks that begin within a range, up to the byte limit of one transaction.
     private func readBlocks(
         from start: UInt64,
         through end: UInt64
@@ -227,7 +228,7 @@ extension Failure {
         )
     }
 
-    /// The error for blocks at positions that, by the region's row, are not in use yet.
+    /// The error for a block at a position that, according to the region's row, has not been assigned yet.
     static func beyond(_ region: RegionID, end: UInt64, block: UInt64, _ store: String) -> Failure {
         damaged(
             store,

@@ -2,7 +2,7 @@ import Holdfast
 import StoreTools
 import TextFormats
 
-/// Reads the selected entries of a store's queues, and collects the damage that it meets.
+/// Reads the selected entries of a store's queues, and collects any damage that it finds.
 ///
 /// The store can be in use. Entries that are appended after the scan was created are not read.
 struct QueueScan {
@@ -36,7 +36,7 @@ struct QueueScan {
 
     /// Calls `body` with each selected entry of a queue, until it returns false.
     ///
-    /// `reports`: Whether the scan is the progress of the command.
+    /// `reports`: Whether to report the scan as the command's progress.
     mutating func forEach(
         in queue: QueueReader,
         _ selection: EntrySelection,
@@ -68,7 +68,7 @@ struct QueueScan {
         if reversed { try queue.backward(range, read) } else { try queue.forward(range, read) }
     }
 
-    /// Throws if the scan has met damage; `result` says what became of the other entries, such as "listed".
+    /// Throws if the scan found damage; `result` says what was done with the other entries, such as "listed".
     func checkDamage(others result: String) throws {
         if let failure = damage.failure(store, result) { throw failure }
     }
@@ -82,7 +82,7 @@ struct QueueScan {
         /// A region whose row is older than its queue.
         var beyond: Failure?
 
-        /// The most blocks and ranges that the error lists; all blocks are counted.
+        /// The maximum number of blocks and ranges that the error lists; all blocks are counted.
         private static let namedMax: UInt64 = 1000
 
         mutating func note(_ region: RegionID, _ position: UInt64, _ reason: String) {
@@ -113,7 +113,8 @@ struct QueueScan {
                 return .damaged(
                     store,
                     "Region \(first.region): positions \(range)\(rest) are missing, and no reason is "
-                        + "recorded\(count > 0 ? "; \(count) blocks were damaged" : ""). The other entries are \(result).",
+                        + "recorded\(count > 0 ? "; \(count) blocks were damaged" : ""). The other entries are "
+                        + "\(result).",
                     [("missing", .array(missing.map { $0.range.json($0.region) })), ("blocks", damaged.json)]
                 )
             }

@@ -3,7 +3,7 @@ import Holdfast
 import Platform
 import TextFormats
 
-/// `holdfast queues --watch`: reads and prints a store's queues repeatedly.
+/// `holdfast queues --watch`: polls a store, and prints its queues.
 struct QueueWatch {
     let store: String
     let regions: RegionFilter
@@ -12,18 +12,18 @@ struct QueueWatch {
     let count: Int?
     let style: Style
 
-    /// The last reading, and the messages about it.
+    /// The last sample, and the messages about it.
     private struct State {
         var sight: QueuesSample?
         var note: String?
         var failure: HoldfastError?
-        /// Whether the last reading has a new message to print.
+        /// Whether the last poll produced a new message to print.
         var hasNews = false
     }
 
-    /// Reads until the user quits, or `count` is reached.
+    /// Polls until the user quits, or `count` is reached.
     ///
-    /// If the first reading fails, this throws. If a later one fails, it is repeated until the store can be read again.
+    /// Throws if the first poll fails. After a later failure, polling continues until the store can be read again.
     func run() throws {
         var state = State()
         poll(&state)
@@ -46,7 +46,7 @@ struct QueueWatch {
             if state.failure != nil { state.note = nil }
             state.failure = nil
             if let before = state.sight?.look, before.store != look.store {
-                state.note = "The path has had another store since \(timeText(look.time)): \(look.store)"
+                state.note = "As of \(timeText(look.time)), this path holds a different store: \(look.store)"
                 state.hasNews = true
             }
             if let damage = look.damage(store)?.message, state.note != damage {
@@ -108,7 +108,7 @@ struct QueueWatch {
 
     // MARK: The view
 
-    /// Draws each reading on the terminal's alternate screen, and the last one on the normal screen, where it stays.
+    /// Draws each sample on the terminal's alternate screen, and the last one on the normal screen, where it stays.
     private func draw(_ state: inout State) throws {
         let events = try TerminalEvents()
         let output = Output()
@@ -164,14 +164,14 @@ struct QueueWatch {
         System.end(bySignal: ending)
     }
 
-    /// Prints the last reading as a table of at most `rows` lines, with one line left for a hint.
+    /// Prints the last sample as a table of at most `rows` lines, with one line left for a hint.
     private func table(_ state: State, rows: Int, to output: Output) throws {
         guard let sight = state.sight else { return }
         let look = sight.look
         let primary = look.actingPrimary.map { "\($0) is primary" } ?? "no primary"
         let title = "\(printable(store))  \(primary), epoch \(look.epoch)  \(timeText(look.time))"
         try output.line(style.bold(title))
-        // Besides the regions: the title, the names of the columns, the notes and the hint.
+        // Reserve lines for the title, the column headers, the notes and the hint.
         let errors = look.errors.sorted { $0.key < $1.key }.prefix(max(1, rows / 4))
         let shown = look.first(rows - 5 - errors.count)
         var notes = (state.note.map { [$0] } ?? []) + errors.map { "\($0.key): the last send failed: \($0.value)" }
@@ -198,7 +198,7 @@ struct QueueWatch {
         ]
     }
 
-    /// When the next reading is due; readings that are already late are skipped.
+    /// When the next poll is due; missed polls are skipped.
     private func next(_ due: UInt64) -> UInt64 {
         let interval = UInt64(intervalMilliseconds) * 1_000_000
         return max(due + interval, System.monotonicNanoseconds)

@@ -7,18 +7,18 @@ struct Queues: ParsableCommand {
         commandName: "queues",
         abstract: "Show each region's queue: its entries, their age, and what happened to the earlier ones.",
         discussion: """
-            Works while another process has the store open. With --watch, the numbers are read repeatedly. A terminal \
-            shows a live view until q or Ctrl-C; otherwise the output is one line per region and reading, or one JSON \
-            object with --format jsonl.
+            Works while another process has the store open. With --watch, the command polls the store. On a terminal \
+            it shows a live view until you press q or Ctrl-C. Otherwise each sample prints one line per region, which \
+            is a JSON object with --format jsonl.
 
-            In the live view, 'left' is the time until the queue is empty at the current rate. It is 'grows' if more \
-            entries arrive than leave, and 'steady' if the queue does not change. If not all regions fit on the screen, \
-            those with problems come first. If a service has the store open, the view has the last error of each region \
-            to which that service sends.
+            In the live view, 'left' is the time until the queue is empty at the current rate. It shows 'grows' if \
+            more entries arrive than leave, and 'steady' if the backlog does not change. If not all regions fit on the \
+            screen, those with problems come first. If a service has the store open, the view also shows the last send \
+            error of each region to which that service delivers.
 
-            Each accepted entry also counts as one of: queued (entries), acknowledged, drained, dropped (by a limit, \
-            'drop' or 'dlq drop'), dead (a dead letter) or lost (damaged or missing). 'lost' lists \
-            the positions of dropped and lost entries.
+            Each accepted entry is counted in one of these columns: entries (still queued), acknowledged, drained, \
+            dropped (by a limit, 'drop' or 'dlq drop'), dead (a dead letter) or lost (damaged or missing). 'holdfast \
+            lost' lists the positions of dropped and lost entries.
 
             Examples:
               holdfast queues ./store --format jsonl
@@ -31,16 +31,16 @@ struct Queues: ParsableCommand {
     @OptionGroup var format: FormatOption
     @Flag(help: "Show every column of the table.")
     var wide = false
-    @Flag(help: "Read and print the numbers repeatedly.")
+    @Flag(help: "Poll the store, and print the queues at each interval.")
     var watch = false
     @Option(
         help: ArgumentHelp(
-            "With --watch: the time between two readings, such as 500ms or 2min; default: 1s.",
+            "With --watch: the time between samples, such as 500ms or 2min (default: 1s).",
             valueName: "duration"
         )
     )
     var interval: DurationArgument?
-    @Option(help: "With --watch: end after this number of readings.")
+    @Option(help: "With --watch: stop after this number of samples.")
     var limit: Int?
     @Option(help: .hidden)
     var count: Int?

@@ -61,7 +61,7 @@ extension QueuesSnapshot {
         }
     }
 
-    /// The error for a region whose row is older than its queue; nil where no region has this damage.
+    /// The error for a region whose row is older than its queue; nil if no region has this damage.
     func damage(_ store: String) -> Failure? {
         for queue in queues {
             guard let block = beyond[queue.region] else { continue }
@@ -71,7 +71,7 @@ extension QueuesSnapshot {
     }
 }
 
-/// How fast a queue fills and empties between two readings, in entries per second.
+/// How fast a queue fills and empties between two samples, in entries per second.
 struct QueueRate: Sendable, Hashable {
     /// Entries that were accepted.
     var incoming: Double
@@ -80,8 +80,8 @@ struct QueueRate: Sendable, Hashable {
 }
 
 extension QueueRate {
-    /// Computes the rates between two readings of one queue; nil where the readings are of different queues, or no time
-    /// has passed.
+    /// Computes the rates between two samples of one queue; nil if the samples are of different queues, or no time has
+    /// passed.
     init?(_ before: QueueStatistics, _ now: QueueStatistics, nanoseconds: UInt64) {
         guard before.queue == now.queue, nanoseconds > 0, now.accepted >= before.accepted,
             now.acknowledged >= before.acknowledged, now.drained >= before.drained
@@ -115,12 +115,12 @@ enum QueueForecast: Sendable, Hashable {
     }
 }
 
-/// A reading of the queues, with the rates since the reading before.
+/// A snapshot of the queues, with the rates since the previous one.
 struct QueuesSample: Sendable {
     var look: QueuesSnapshot
     /// The rates by region.
     ///
-    /// A region has none if the reading before did not include it.
+    /// A region has none if the previous snapshot did not include it.
     var rates: [RegionID: QueueRate] = [:]
 
     init(_ look: QueuesSnapshot, after before: QueuesSnapshot? = nil) {
@@ -171,7 +171,7 @@ extension QueueStatistics {
         ]
     }
 
-    /// A line that says why the replay is paused, and until when; nil where it is not paused.
+    /// A line that says why the replay is paused, and until when; nil if it is not paused.
     var pauseText: String? {
         guard isPaused else { return nil }
         let why = pauseReason.isEmpty ? "" : ": \(pauseReason)"

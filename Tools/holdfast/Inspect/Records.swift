@@ -21,7 +21,7 @@ struct Records: ParsableCommand {
     @OptionGroup var argument: StorePath
     @OptionGroup var regions: RegionFilter
     @OptionGroup(title: "Filters") var filter: EntryFilter
-    @Option(help: "The most entries to list, over all regions.")
+    @Option(help: "The maximum number of entries to list, across all regions.")
     var limit: UInt64?
     @Flag(help: "List the newest entries first.")
     var reverse = false
@@ -35,7 +35,7 @@ struct Records: ParsableCommand {
         var scan = try QueueScan(try argument.openReader(), argument.store)
         let selection = try filter.selection(at: scan.now)
         let printer = ListPrinter(format.forList)
-        // Reading an option takes longer than printing a number, so do not read it again for each entry.
+        // Read the option once, because accessing its property wrapper costs more than printing a number.
         let values = values
         var left = limit ?? .max
         for queue in try scan.queues(of: regions) where left > 0 {

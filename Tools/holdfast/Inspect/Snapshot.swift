@@ -17,7 +17,7 @@ struct Snapshot: ParsableCommand {
     )
 
     @OptionGroup var argument: StorePath
-    /// Accepted as in the other subcommands; it only chooses the form of errors.
+    /// Accepted for consistency with the other subcommands; it only selects the format of errors.
     @Option(help: .hidden)
     var format: Format?
 

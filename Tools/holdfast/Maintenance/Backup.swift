@@ -6,20 +6,23 @@ import StoreTools
 struct Backup: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(
         commandName: "backup",
-        abstract: "Copy a store, which may be in use, to a backup: synced, then verified.",
+        abstract: "Create a verified backup of a store, even while it is in use.",
         discussion: """
-            The backup has the store's state as of one commit, with every write that was acknowledged before the \
-            command began. If a running replica cannot confirm that, the backup is made, but the exit code is 75. Meanwhile a read transaction is open, so the file of a \
-            store that is being written can grow. The backup has no free pages. The command succeeds only after the \
-            files and their directory are synced and a full check finds no error. If the command is killed, it leaves \
-            no backup or an incomplete one, which every command refuses: remove its directory, and run the command \
-            again.
+            The backup is a snapshot of the store as of one commit, and contains every write that was acknowledged \
+            before the command began. If a running replica cannot confirm that it is up to date, the backup is still \
+            made, but the exit code is 75. A read transaction stays open during the copy, so the data file of a store \
+            that is being written can grow. Free pages are not copied.
+
+            The command succeeds only after the files and their directory are synced and a full check finds no error. \
+            If it is killed, it leaves either no backup or an incomplete one, which every command refuses. Remove that \
+            directory, and run the command again.
 
             A backup can be read like a store (info, records, check, dump, digest, diff), but never changes. 'holdfast \
-            restore' creates a store from it. A copy made with 'cp -a' is not verified, and has the same identity as the \
-            store: never let services use both.
+            restore' creates a store from it. A copy made with 'cp -a' is not verified and has the same identity as \
+            the original, so never let services use both.
 
-            With a URL, the node writes the copy to its own disk first, and the tool needs space for it twice.
+            With a URL, the node first writes the copy to its own disk, and this machine needs free space for twice \
+            the size of the backup.
 
             Examples:
               holdfast backup ./store --to /backups/store-2026-11-23
@@ -47,7 +50,7 @@ struct Backup: ParsableCommand, Interruptible {
         try staleness?.throwIfTemporary("The backup")
     }
 
-    /// Downloads the node's backup beside the destination, and then copies it like any other, which verifies it.
+    /// Downloads the node's backup next to the destination, then backs that up as usual, which verifies it.
     private func download() throws {
         try checkNewDirectory(to)
         let scratch = FileSystem.parent(of: to) + "/holdfast-download-\(UInt32.random(in: 0...(.max)))"

@@ -10,10 +10,13 @@ struct Check: ParsableCommand {
         commandName: "check",
         abstract: "Verify a store: find damaged data and inconsistent counters.",
         discussion: """
-            --level quick reads the rows and both ends of each queue, even while another process has the store open. \
-            full reads everything: each checksum, position, counter, lost entry and chain. deep also reads every page \
-            of the file. For full and deep, no process may have the store open. Nothing is repaired or changed. \
-            Findings are printed on standard output; the exit code is 65 if one of them is an error.
+            --level quick reads the metadata rows and both ends of each queue, and works while another process has the \
+            store open. --level full verifies every checksum, position, counter, record of lost entries and hash \
+            chain. --level deep also reads every page of the data file. Both full and deep require that no process has \
+            the store open.
+
+            Nothing is repaired or changed. Findings are printed on standard output, and the exit code is 65 if any of \
+            them is an error.
 
             Example:
               holdfast check ./store --level deep
@@ -44,7 +47,7 @@ struct Check: ParsableCommand {
         if !report.isClean { throw ExitStatus.damaged.exitCode }
     }
 
-    /// The most findings of one kind in a table: a truncated file has one for each missing page.
+    /// The maximum number of findings of one kind in a table, since a truncated file has one per missing page.
     private static let ofKindMax = 5
 
     /// The first findings of each kind, followed by the number of the others.

@@ -5,12 +5,12 @@ import TextFormats
 struct ClockChanges: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "clock",
-        abstract: "Choose between the store's time and the machine's clock, where they differ.",
+        abstract: "Resolve a difference between the store's time and the machine's clock.",
         discussion: """
-            While the machine runs, the store's time advances with it, even if the wall clock is changed. After a \
-            restart of the machine, the store takes the time of the wall clock, unless that is behind. The time that \
-            was skipped does not count towards age limits or timed pauses. 'doctor' shows the difference, and the \
-            entries that depend on it.
+            While the machine is running, the store's time follows elapsed time, and ignores changes to the wall \
+            clock. After a reboot, the store adopts the wall clock's time, unless that is earlier than its own. The \
+            time that it skips in this way does not count towards age limits or timed pauses. 'doctor' shows the \
+            difference between the two clocks, and the queues that it affects.
 
             Example:
               holdfast clock accept ./store
@@ -23,9 +23,9 @@ struct ClockChanges: ParsableCommand {
             commandName: "accept",
             abstract: "Set the store's time to this machine's clock, even if that is earlier.",
             discussion: """
-                Check the machine's clock first. If entries are then older than their limit allows, the next append \
-                drops them. In this case the command only prints which ones, unless --yes is given. Timed pauses keep \
-                their remaining time, and entries keep the time at which they were queued.
+                Check the machine's clock first. If the change makes entries exceed their age limit, the next append \
+                drops them. In that case the command only prints what would be dropped, unless --yes is given. Timed \
+                pauses keep their remaining duration, and entries keep the time at which they were queued.
 
                 Example:
                   date -u && holdfast clock accept ./store

@@ -12,17 +12,18 @@ struct Compact: ParsableCommand, Interruptible {
             commit, and the same identity, so it replaces the store: from then on, write to only one of the two. For \
             an independent second store, make a backup and restore it.
 
-            --in-place needs the store closed. It writes the new file beside the old one, syncs it, and renames it. If \
-            the command is killed, either the old or the new file is there, complete. The new file has the owner of \
-            the old one, even if root runs the command. Without --yes, only the plan is printed.
+            --in-place requires that no process has the store open. It writes the new file next to the old one, syncs \
+            it, and renames it. If the command is killed, the store has either the complete old file or the complete \
+            new one. The new file keeps the old file's owner, even if root runs the command. Without --yes, only the \
+            plan is printed.
 
-            Neighbouring blocks of a queue are merged into blocks of up to 256 entries and 64 KiB. --level compresses \
-            every block again. --train-dictionary does too, and trains a zstd dictionary of 4 KiB on the queued \
-            entries, which needs some hundred of them. Later appends of few entries use the dictionary.
+            Adjacent blocks of a queue are merged into blocks of up to 256 entries and 64 KiB. --level recompresses \
+            every block. --train-dictionary also does so, after training a 4 KiB zstd dictionary on the queued \
+            entries, which needs a few hundred of them. Later small appends use the dictionary.
 
-            The new file has nothing of entries that have left their queue, except dead letters and the damaged blocks \
-            that 'lost' keeps. A dictionary contains fragments of values, so an existing one is trained again on the \
-            queued entries, or removed if they are too few.
+            The new file contains no data from entries that have left their queue, except for dead letters and the \
+            damaged blocks that 'lost' lists. Because a dictionary contains fragments of values, an existing one is \
+            retrained on the queued entries, or removed if there are too few.
 
             Examples:
               holdfast compact ./store --to ./smaller
@@ -33,9 +34,9 @@ struct Compact: ParsableCommand, Interruptible {
     @OptionGroup var argument: StoreArgument
     @Option(help: "The directory of the new store, which is created.", completion: .directory)
     var to: String?
-    @Flag(help: "Replace the store's own file.")
+    @Flag(help: "Replace the store's data file instead of writing a copy.")
     var inPlace = false
-    @Option(help: "The zstd level for every block, 1 to 19; default: 3 for merged blocks, others stay unchanged.")
+    @Option(help: "The zstd level for every block, 1 to 19 (default: 3 for merged blocks; others stay unchanged).")
     var level: Int?
     @Flag(help: "Train a dictionary on the queued entries, and compress every block with it.")
     var trainDictionary = false

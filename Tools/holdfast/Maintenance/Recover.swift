@@ -8,11 +8,13 @@ struct Recover: ParsableCommand, Interruptible {
         commandName: "recover",
         abstract: "Create a new store from the readable data of a damaged one.",
         discussion: """
-            This reads the data file page by page, and writes all rows and blocks with a correct checksum to a new \
-            store with a new identity, which is then verified. The damaged store is not changed, and no process may \
-            have it open. Recovery works even if the store cannot be opened any more. Data that could not be read is \
-            reported by region and positions, and recorded as lost ('holdfast lost'). Its region is marked as needing \
-            a resynchronisation. The exit code is 65 if data is missing.
+            This scans the data file page by page, copies all rows and blocks with a valid checksum to a new store \
+            with a new identity, and verifies that store. It works even if the damaged store can no longer be opened. \
+            The damaged store is not changed, and no process may have it open.
+
+            Data that could not be read is reported by region and position, and recorded as lost (see 'holdfast \
+            lost'). The affected regions are marked as needing a resynchronisation. The exit code is 65 if data is \
+            missing.
 
             Example:
               holdfast recover ./store --to ./recovered
@@ -26,7 +28,7 @@ struct Recover: ParsableCommand, Interruptible {
     var local: RegionID?
     @Option(
         help: ArgumentHelp(
-            "The greatest epoch that any region or receiver has seen, if the controller's rows cannot be read.",
+            "The highest epoch that any region or receiver has seen, if the controller's rows cannot be read.",
             valueName: "number"
         )
     )
@@ -34,7 +36,7 @@ struct Recover: ParsableCommand, Interruptible {
     @Option(
         name: .customLong("queue"),
         help: ArgumentHelp(
-            "The region of a queue, if its row cannot be read; none: discard the queue. Can be repeated.",
+            "The region of a queue whose metadata row cannot be read, or 'none' to discard the queue. Can be repeated.",
             valueName: "number=region"
         ),
         transform: QueueOwner.init
@@ -86,17 +88,17 @@ struct Recover: ParsableCommand, Interruptible {
         try say(
             if: report.missingPairs > 0,
             "\(counted(report.missingPairs, "row")) were on leaf pages that could not be read. In addition to the "
-                + "entries listed as lost, identities, events, dead letters or settings can be missing."
+                + "entries listed as lost, write identities, events, dead letters or settings may be missing."
         )
         try say(
             if: report.isMixed,
-            "The newest pages could not be identified, so limits, pauses and other settings can be out of date. "
-                + "Compare them."
+            "The newest pages could not be identified, so limits, pauses and other settings may be out of date. Check "
+                + "them in the new store."
         )
         try say(
             if: report.isControllerNew,
             "The controller's state could not be read, or was out of date. The new store starts with epoch "
-                + "\(report.epoch), one above the greatest known epoch."
+                + "\(report.epoch), one above the highest known epoch."
         )
         try say(if: report.isHistoryCut, "The newest events of the history are missing.")
         try say(

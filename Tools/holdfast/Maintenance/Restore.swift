@@ -7,20 +7,22 @@ struct Restore: ParsableCommand, Interruptible {
         commandName: "restore",
         abstract: "Create a new store from a backup, with a new identity, and verify it.",
         discussion: """
-            The new store has the state at the time of the backup, including positions and the identities of received \
-            writes. Writes that the original store accepted later are missing, and can be appended again. So every \
-            region but the acting primary is marked as needing a resynchronisation. Entries that were acknowledged \
-            later are queued again. A store with a write-ahead log marks no region: it continues from the most \
-            advanced database instead. The backup is not changed. Without --yes, only the plan is printed.
+            The new store has the state at the time of the backup, including the positions and the identities of \
+            accepted writes. Entries that were acknowledged after the backup are queued again. Writes that the \
+            original store accepted after the backup are missing, and can be appended again. Because of them, every \
+            region except the acting primary is marked as needing a resynchronisation. A store that uses write-ahead \
+            replication marks no region, and continues from the most advanced database instead. The backup is not \
+            changed. Without --yes, only the plan is printed.
 
-            The backup of a replica also becomes a local store. To start replicas from a backup, use 'holdfast-node restore'.
+            The backup of a replica is also restored as a local store. To start replicas from a backup, use \
+            'holdfast-node restore'.
 
-            After the backup, the original store can have given the lead to another region. Its epoch is then greater \
-            than that of the backup, and the receivers refuse the new store. So give the greatest epoch that any region \
-            or receiver has seen with --epoch: the new store begins above it.
+            If the primary has changed since the backup, the receivers have seen a higher epoch than the backup's, and \
+            they reject the new store. To prevent this, pass --epoch with the highest epoch that any region or \
+            receiver has seen. The new store then starts above it.
 
-            The new store belongs to the owner of its directory if that exists, and otherwise to you. As root, create \
-            the directory with the service's user as owner first.
+            If the directory exists, its owner also owns the new store; otherwise you do. When you run as root, first \
+            create the directory and make the service's user its owner.
 
             Example:
               holdfast restore /backups/store-2026-11-23 --to ./store --epoch 7 --yes
@@ -33,7 +35,7 @@ struct Restore: ParsableCommand, Interruptible {
     var to: String
     @Option(
         help: ArgumentHelp(
-            "The greatest epoch that any region or receiver has seen; default: that of the backup, unchanged.",
+            "The highest epoch that any region or receiver has seen (default: keep the backup's epoch).",
             valueName: "number"
         )
     )

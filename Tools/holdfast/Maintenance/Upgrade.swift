@@ -7,8 +7,9 @@ struct Upgrade: ParsableCommand {
         commandName: "upgrade",
         abstract: "Convert a store from an older format to the format of this program.",
         discussion: """
-            Version 1 is the first format, so there is nothing to convert yet: the command only compares the versions. A \
-            newer format is refused (exit code 78); the message has both versions. The store must be closed.
+            Version 1 is the first format, so there is nothing to convert yet, and the command only compares the \
+            versions. A store in a newer format is refused with exit code 78 and a message that gives both versions. \
+            No process may have the store open.
 
             Example:
               holdfast upgrade ./store --yes

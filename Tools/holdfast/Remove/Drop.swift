@@ -6,9 +6,9 @@ struct Drop: AsyncParsableCommand, Interruptible {
         commandName: "drop",
         abstract: "Delete selected entries anywhere in a queue, so that they are never sent.",
         discussion: """
-            The other entries keep their positions. The deleted ones count as dropped, and are recorded in 'history' \
-            and in 'lost'. Their bytes can stay in the store's files until 'compact'. Without --yes, only the plan is \
-            printed.
+            The other entries keep their positions. The deleted entries count as dropped, and are recorded in \
+            'history' and in 'lost'. Their bytes may remain in the store's files until you run 'compact'. Without \
+            --yes, only the plan is printed.
 
             \(RemovalOptions.limits)
 

@@ -7,12 +7,14 @@ struct Move: AsyncParsableCommand, Interruptible {
         commandName: "move",
         abstract: "Move all entries of a queue to another region or store.",
         discussion: """
-            The writes keep their order and their identities. Each leaves its queue only after the target has stored \
-            it, and the target ignores repetitions. So after a kill or an error, run the same command again: every \
-            write then is in the target once. Dead letters stay. Without --yes, only the plan is printed.
+            The writes keep their order and their identities. Each write is removed from its queue only after the \
+            target has stored it, and the target ignores duplicates. After a crash or an error, you can therefore run \
+            the same command again, and every write ends up in the target exactly once. Dead letters are not moved. \
+            Without --yes, only the plan is printed.
 
-            A queue ignores a write that it has accepted before, even if that has left it. If the target would ignore \
-            writes in this way, nothing is moved, and the exit code is 1. Choose:
+            A queue ignores a write that it has accepted before, even if that write is no longer queued. If the target \
+            would ignore writes for this reason, nothing is moved, and the exit code is 1. Run the command again with \
+            one of these flags:
 
               --skip-accepted   if the target's region already has these writes
               --as-new          to queue all writes under new identities
@@ -27,20 +29,20 @@ struct Move: AsyncParsableCommand, Interruptible {
     @Option(help: "The region whose queue to empty.", completion: .regions, transform: regionArgument)
     var region: RegionID
     @Option(
-        help: ArgumentHelp("The target's region; default: the same.", valueName: "region"),
+        help: ArgumentHelp("The target region (default: the same region).", valueName: "region"),
         completion: .regions,
         transform: regionArgument
     )
     var toRegion: RegionID?
     @Option(
-        help: ArgumentHelp("The target's directory or URL; default: the same store.", valueName: "store"),
+        help: ArgumentHelp("The target store's directory or URL (default: the same store).", valueName: "store"),
         completion: .directory
     )
     var toStore: String?
     @Flag(help: "Remove writes that the target has accepted before, without queueing them again.")
     var skipAccepted = false
     @Flag(
-        help: "Give the writes new identities, so that neither the target nor its receiver takes them for repetitions."
+        help: "Give the writes new identities, so that neither the target nor its receiver treats them as duplicates."
     )
     var asNew = false
     @OptionGroup var cause: ReasonOption
@@ -59,7 +61,7 @@ struct Move: AsyncParsableCommand, Interruptible {
     }
 
     func run() async throws {
-        // Ask before this process opens the store itself.
+        // Check for another process before this one opens the store itself.
         let warning = try inFlightWarning(
             try QueueScan(try argument.openReader(), argument.store).queue(of: region),
             argument.path
@@ -106,9 +108,10 @@ struct Move: AsyncParsableCommand, Interruptible {
             throw Failure(
                 .other,
                 code: "acceptedBefore",
-                "Nothing was moved. The target has accepted \(counted(move.accepted.entries, "of these writes", "of these writes")) before, "
-                    + "the first at position \(move.accepted.first) of '\(region)', and would ignore them. If its region "
-                    + "already has them, add --skip-accepted. To queue all writes in any case, add --as-new.",
+                "Nothing was moved. The target has accepted "
+                    + "\(counted(move.accepted.entries, "of these writes", "of these writes")) before, the first at "
+                    + "position \(move.accepted.first) of '\(region)', and would ignore them. If its region already "
+                    + "has them, add --skip-accepted. To queue all writes regardless, add --as-new.",
                 [("region", region.json), ("entries", move.accepted.entries.json)]
             )
         }
@@ -126,7 +129,8 @@ struct Move: AsyncParsableCommand, Interruptible {
     private func printPlan(_ move: QueueMove, _ warning: String?) throws {
         let store = toStore.map { " in \($0)" } ?? ""
         try format.forObject.printPlan(
-            "move \(counted(move.tally.entries, "entry", "entries")) from '\(region)' to '\(move.target.region)'\(store)",
+            "move \(counted(move.tally.entries, "entry", "entries")) from '\(region)' to "
+                + "'\(move.target.region)'\(store)",
             [
                 Field(json: "verb", "move"), Field(json: "store", argument.store), Field(json: "region", region),
                 Field(json: "entries", move.tally.entries),

@@ -4,12 +4,13 @@ import Platform
 import StoreTools
 import TextFormats
 
-/// Moves the entries of one queue to another, so that a kill at any moment loses and duplicates nothing.
+/// Moves the entries of one queue to another, so that a crash at any moment neither loses nor duplicates a write.
 ///
-/// Each batch is appended to the target before it leaves the source, and the target ignores an identity that it has
-/// accepted before. That deduplication is also the danger: if the target had accepted an identity *before the move*, it
-/// ignores a write that it may no longer hold. So the move first verifies that there is no such write, and records in
-/// the source's history up to which position it has verified that. A repeated move trusts that record.
+/// Each batch is appended to the target before it is removed from the source, and the target deduplicates by identity,
+/// so repeating a batch is idempotent. That deduplication is also the danger: if the target had accepted an identity
+/// *before the move*, it ignores a write that it may no longer hold. So the move first verifies that there is no such
+/// write, and records the last verified position in the source's history. A repeated move trusts that record, and so
+/// does not mistake its own earlier appends for such writes.
 struct QueueMove {
     let source: QueueReader
     let target: QueueReader
@@ -106,7 +107,7 @@ struct QueueMove {
         let (row, limits) = (target.row, target.row.limits)
         guard limits.overflow == .dropOldest, added.entries > 0 else { return }
         let total = try reader.withSnapshot { (view) throws(HoldfastError) in try view.totalLimits() }
-        // Replicas count raw bytes, and compression is not certain.
+        // Estimate with uncompressed sizes: replicas count raw bytes, and the entries may not compress.
         let fits =
             row.entries + added.entries <= limits.entriesMax ?? .max
             && max(row.rawBytes, row.storedBytes) + added.bytes + 32 * added.entries <= limits.bytesMax ?? .max
@@ -114,8 +115,9 @@ struct QueueMove {
         throw Failure(
             .other,
             code: "full",
-            "Nothing was moved. The queue of region '\(target.region)' drops its oldest entries when it is full, and may "
-                + "have no room for \(counted(added.entries, "more entry", "more entries")). Raise its limits, or let it reject writes.",
+            "Nothing was moved. The queue of region '\(target.region)' drops its oldest entries when it is full, and "
+                + "may have no room for \(counted(added.entries, "more entry", "more entries")). Raise its limits, or "
+                + "let it reject writes.",
             next: "holdfast region limits \(shellQuoted(reader.path)) --region \(target.region) --overflow reject"
         )
     }
@@ -126,7 +128,7 @@ struct QueueMove {
         return write
     }
 
-    /// Moves the entries that were examined; returns how many have left the source, and how many the target had.
+    /// Moves the examined entries; returns how many were removed from the source, and how many were duplicates.
     func run(from: StoreAccess, to: StoreAccess) async throws -> (moved: UInt64, duplicates: UInt64) {
         var (scan, rest, moved, duplicates) = (scan, EntrySelection(), UInt64(0), UInt64(0))
         guard tally.entries > 0 else { return (0, 0) }

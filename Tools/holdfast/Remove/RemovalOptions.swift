@@ -3,22 +3,22 @@ import Holdfast
 import StoreTools
 import TextFormats
 
-/// The options and the work that `drop` and `park` share.
+/// The options and the implementation that `drop` and `park` share.
 ///
-/// The tool selects the entries, and the store gets only their positions. A position never names another entry, so the
-/// selection stays valid while the queue changes.
+/// The tool evaluates the filters, and sends only the matching positions to the store. Positions are never reused, so
+/// the selection stays valid while the queue changes.
 struct RemovalOptions: ParsableArguments {
     static let limits = """
-        A batch that is being sent cannot be recalled, so pause a running replay first. A large selection takes \
-        several transactions; after an interruption, run the command again. Releases without this command refuse the \
-        store afterwards.
+        A batch that is already in flight cannot be recalled, so pause a running replay first. A large selection takes \
+        several transactions; after an interruption, run the command again. Once this command has been used, older \
+        releases that lack it refuse to open the store.
         """
 
     @OptionGroup var argument: StoreArgument
     @Option(help: "The region whose queue has the entries.", completion: .regions, transform: regionArgument)
     var region: RegionID
     @OptionGroup(title: "Filters") var filter: EntryFilter
-    @Flag(help: "Every entry of the queue.")
+    @Flag(help: "Select every entry of the queue.")
     var all = false
     @OptionGroup var cause: ReasonOption
     @Flag(help: "Apply the plan (default: print it).")
@@ -40,9 +40,9 @@ struct RemovalOptions: ParsableArguments {
         var last: UInt64 = 0
     }
 
-    /// The most ranges that a plan lists in JSON.
+    /// The maximum number of ranges that a plan lists in JSON.
     private static let rangesListed = 1000
-    /// How many steps are selected at once, because each read of the queue fetches many blocks.
+    /// How many removal steps one scan prepares, because each read of the queue fetches many blocks.
     private static let stepsAhead = 64
 
     func run(_ action: Removal.Action) async throws {
@@ -53,7 +53,7 @@ struct RemovalOptions: ParsableArguments {
         var selection = try filter.selection(at: scan.now)
         let found = try find(selection, queue, &scan)
         let warning = try inFlightWarning(queue, argument.path)
-        // Entries that are appended after the plan was printed must not be removed unseen.
+        // Bound the selection, so that entries appended after the plan was printed are not removed unseen.
         if selection.positions.isEmpty, found.last > 0 { selection.to = found.last }
         guard yes else { return try printPlan(action, selection, found, warning) }
         let (removed, left) = try await argument.withStore { store in
@@ -69,7 +69,7 @@ struct RemovalOptions: ParsableArguments {
             .other,
             code: "leftMeanwhile",
             "\(found.tally.entries - removed) of the selected entries left the queue before they could be removed, and "
-                + "may have been delivered. 'holdfast get' says what became of each position.",
+                + "may have been delivered. 'holdfast get' shows what happened to each position.",
             [("region", region.json), ("removed", removed.json)]
         )
     }
@@ -89,7 +89,8 @@ struct RemovalOptions: ParsableArguments {
         let place = "\(shellQuoted(argument.store)) --region \(region)"
         throw Failure(
             .notFound,
-            "The queue of region '\(region)' has no matching entry\(missing.min().map { " at position \($0)" } ?? ""). Nothing was changed.",
+            "The queue of region '\(region)' has no matching "
+                + "entry\(missing.min().map { " at position \($0)" } ?? ""). Nothing was changed.",
             next: missing.min().map { "holdfast get \(place) --position \($0)" } ?? "holdfast stats \(place)",
             [("region", region.json), ("positions", missing.sorted().json)]
         )
@@ -117,7 +118,8 @@ struct RemovalOptions: ParsableArguments {
                 Field("warning", warning).only(if: warning != nil),
             ],
             next:
-                "holdfast \(action.name) \(shellQuoted(argument.path.given)) --region \(region) \(selection.words)\(more) --yes"
+                "holdfast \(action.name) \(shellQuoted(argument.path.given)) --region \(region) "
+                + "\(selection.words)\(more) --yes"
         )
     }
 

@@ -1,6 +1,6 @@
 import Holdfast
 
-/// What a stream of entries consists of, in memory that does not grow with their number.
+/// Statistics over a stream of entries, computed in bounded memory.
 struct EntryStatistics {
     struct Largest {
         var region: RegionID
@@ -9,7 +9,7 @@ struct EntryStatistics {
         var bytes: Int
     }
 
-    /// The upper bounds of the classes of sizes, in bytes, and of ages, in milliseconds; the last class has none.
+    /// The upper bounds of the histogram buckets for sizes (bytes) and ages (milliseconds); the last is unbounded.
     static let sizeBounds: [Int] = (3...10).map { 1 << (2 * $0) }
     static let ageBounds: [Int64] = [1, 10, 60, 6 * 60, 24 * 60, 7 * 24 * 60].map { $0 * 60_000 }
 
@@ -28,7 +28,7 @@ struct EntryStatistics {
     private let largestCount: Int
     private let prefixStart: Int
 
-    /// `prefixStart`: The number of bytes that all keys have in common, after which their prefixes are told apart.
+    /// `prefixStart`: The length of the prefix that all keys share; keys are grouped by what follows it.
     init(now: Timestamp, largestCount: Int, prefixStart: Int) {
         (self.now, self.largestCount, self.prefixStart) = (now, largestCount, prefixStart)
     }

@@ -10,9 +10,9 @@ struct Tally: Equatable {
 
 /// Counts the most frequent byte strings of a stream in bounded memory, by lossy counting (Manku and Motwani).
 ///
-/// When the table is full, the rarer half of its items is forgotten. An item that enters the table later may have been
-/// among those, so its count is a lower bound, and ``Item/error`` says by how much it can be too low. An item is never
-/// missing if it has more than 2 / `capacity` of all entries.
+/// When the table is full, the less frequent half of its items is evicted. An item that enters the table later may have
+/// been evicted before, so its count is a lower bound, and ``Item/error`` is the maximum undercount. An item that
+/// accounts for more than 2 / `capacity` of all entries is never missing.
 struct FrequentItems {
     struct Item {
         /// The first bytes of the string.
@@ -25,7 +25,7 @@ struct FrequentItems {
     /// An item without references, so that counting a new string allocates nothing.
     private struct Counter {
         var hash: UInt64
-        /// Where ``FrequentItems/names`` has the first bytes of the string.
+        /// The range of ``FrequentItems/names`` that holds the first bytes of the string.
         var name: Range<Int>
         var isTruncated: Bool
         var tally: Tally
@@ -50,7 +50,7 @@ struct FrequentItems {
     private var slots: [Slot]
     /// Random, so that no set of keys makes the probe sequences long in every run.
     private let multiplier = UInt64.random(in: .min ... .max) | 1
-    /// No forgotten item has occurred more often than this.
+    /// An upper bound on the count of any evicted item.
     private(set) var error: UInt64 = 0
 
     init(capacity: Int = 32_768) {

@@ -5,17 +5,17 @@ import TextFormats
 struct Stats: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "stats",
-        abstract: "Show what fills the queues: by key prefix, origin, kind, size and age.",
+        abstract: "Break down the queued entries by key prefix, origin, kind, size and age.",
         discussion: """
-            It also lists the most frequent keys and the largest entries. Bytes are those of keys, values and clocks \
-            before compression; the compression ratio is that of the whole queues. Works while another process has \
-            the store open.
+            The report also lists the most frequent keys and the largest entries. Sizes count keys, values and clocks \
+            before compression. The compression ratio applies to the whole queues, regardless of filters. Works while \
+            another process has the store open.
 
-            A key's prefix ends after its first colon or slash, or else before its first digit. With --key-prefix, \
-            the keys are grouped by what follows that text.
+            A key's prefix ends after its first colon or slash, or, if it has neither, before its first digit. With \
+            --key-prefix, keys are grouped by what follows that text.
 
-            Beyond 32,768 different keys or prefixes, their counts can be lower bounds. A table marks those with >=, \
-            and the field 'error' says how many entries a count can lack.
+            With more than 32,768 distinct keys or prefixes, their counts may be lower bounds. A table marks such \
+            counts with >=, and the 'error' field gives the maximum undercount.
 
             Examples:
               holdfast stats ./store --region eu-west-1
@@ -26,7 +26,7 @@ struct Stats: ParsableCommand {
     @OptionGroup var argument: StorePath
     @OptionGroup var regions: RegionFilter
     @OptionGroup(title: "Filters") var filter: EntryFilter
-    @Option(help: "The most prefixes, origins, keys and largest entries to list.")
+    @Option(help: "The maximum number of prefixes, origins, keys and largest entries to list.")
     var limit = 10
     @OptionGroup var format: FormatOption
 

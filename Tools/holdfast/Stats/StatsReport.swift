@@ -13,7 +13,7 @@ struct StatsReport {
         var group: Group
         var name: String
         var tally: Tally
-        /// How many entries the count can lack.
+        /// The maximum undercount, in entries.
         var error: UInt64 = 0
         var region: RegionID?
         var position: UInt64?
@@ -78,7 +78,7 @@ struct StatsReport {
         }
     }
 
-    /// The names of the classes between `bounds`.
+    /// The labels of the histogram buckets between `bounds`.
     private static func classes(_ bounds: [String]) -> [String] {
         ["under \(bounds[0])"] + zip(bounds, bounds.dropFirst()).map { "\($0) to \($1)" } + [
             "\(bounds[bounds.count - 1]) or more"
