@@ -85,7 +85,7 @@ final class SharedAppends: Sendable {
                 code: .outcomeUnknown,
                 message:
                     "The task was cancelled while the append was in flight. Retry it: writes that carry your own "
-                        + "identities are deduplicated."
+                    + "identities are deduplicated."
             )
         call.end(.failure(error))
     }
