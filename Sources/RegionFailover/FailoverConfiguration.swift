@@ -160,7 +160,7 @@ extension FailoverConfiguration {
         var tiered: Set<RegionID> = []
         for (number, tier) in tiers.enumerated() {
             guard !tier.isEmpty else {
-                throw .invalidConfiguration(field: "tiers", "Tier \(number) is empty; remove it, or fill it.")
+                throw .invalidConfiguration(field: "tiers", "Tier \(number) is empty; remove it, or add a region.")
             }
             for region in tier {
                 guard known.contains(region) else {
@@ -173,7 +173,7 @@ extension FailoverConfiguration {
                 guard tiered.insert(region).inserted else {
                     throw .invalidConfiguration(
                         field: "tiers",
-                        "Tier \(number) names '\(region)' a second time; a region is in one tier, once.",
+                        "Tier \(number) names '\(region)' a second time; list each region only once, in one tier.",
                         region: region
                     )
                 }

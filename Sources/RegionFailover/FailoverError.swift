@@ -110,8 +110,9 @@ extension FailoverError {
     static func noSecondaryAvailable(failed: RegionID) -> Self {
         Self(
             code: .noSecondaryAvailable,
-            message: "No region can take over from '\(failed)', which stays the acting primary. Only a healthy or "
-                + "recovering secondary that is in a tier can: bring one back with heartbeats, or readmit one.",
+            message: "No region can take over from '\(failed)', which stays the acting primary. The successor must be "
+                + "a healthy or recovering secondary that is in a tier. Restore the heartbeats of a secondary, or "
+                + "readmit a demoted region.",
             region: failed
         )
     }
@@ -162,7 +163,8 @@ extension FailoverError {
     static func invariantViolated(_ what: String, region: RegionID? = nil) -> Self {
         Self(
             code: .invariantViolated,
-            message: "The controller's state contradicts itself: \(what). Stop, keep the store as it is, and check it.",
+            message: "The controller's state is inconsistent: \(what). Stop the service, leave the store unchanged, "
+                + "and run 'holdfast check STORE'.",
             region: region
         )
     }

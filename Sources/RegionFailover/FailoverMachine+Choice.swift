@@ -77,14 +77,16 @@ extension FailoverMachine {
         guard !status.role.isActingPrimary else { return refusal("leads already.") }
         guard pending[status.region]?.isDiverged != true else { return .diverged(status.region) }
         guard status.role == .secondary else {
-            return refusal("cannot lead, because it was demoted: readmit it first.")
+            return refusal("cannot become the primary, because it was demoted: readmit it first.")
         }
         guard status.state.isLive else {
-            let reason = "cannot lead, because it is \(status.state.rawValue)"
-            return refusal("\(reason): if it works, send its heartbeat, or use force.")
+            let reason = "cannot become the primary, because it is \(status.state.rawValue)"
+            return refusal("\(reason): if it is running, send a heartbeat for it, or use force.")
         }
         guard configuration.mayBePromoted(status.region) else {
-            return refusal("cannot lead, because it is in no tier: add it to one with configure, or use force.")
+            return refusal(
+                "cannot become the primary, because it is in no tier: add it to one with configure, or use force."
+            )
         }
         return nil
     }

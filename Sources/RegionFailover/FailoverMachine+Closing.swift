@@ -63,7 +63,11 @@ extension FailoverMachine {
         case .automaticFailover where old.state == .suspect:
             if let closing = leases.closing, !closing.isHandover { throw refusal(during: closing, "demoteAndPromote") }
         default:
-            throw .illegalTransition(old, attempted: "demoteAndPromote", "Ask for a failover of a region that answers.")
+            throw .illegalTransition(
+                old,
+                attempted: "demoteAndPromote",
+                "Automatic failover replaces only a suspect primary. Request the failover explicitly."
+            )
         }
         _ = try successor(for: kind, [:])
         return close(kind, 0, now)
@@ -138,7 +142,7 @@ extension FailoverMachine {
             throw .illegalTransition(
                 new,
                 attempted: "switchover",
-                "It lacks its dead letters: retry or drop them first."
+                "It has dead letters: retry or drop them first."
             )
         }
         guard !queue.needsResync else { throw .needsResync(target, ", and switch over.") }
@@ -150,7 +154,7 @@ extension FailoverMachine {
         var error = FailoverError.illegalTransition(
             regions[actingPrimaryIndex],
             attempted: attempted,
-            "It can have a lease, so the change needs a closing first. Use a version that knows leases."
+            "It may hold a lease, which must end before the primary changes. Use a version that supports leases."
         )
         error.field = FailoverConfiguration.leaseField
         throw error
@@ -190,7 +194,8 @@ extension FailoverMachine {
             let present = leases.closing.map { "closing \($0.number) is" } ?? "none is"
             throw FailoverError(
                 code: .illegalTransition,
-                message: "Closing \(number) is not under way: \(present). '\(actingPrimary)' leads in epoch \(epoch).",
+                message: "Closing \(number) is not under way: \(present). '\(actingPrimary)' is the primary in epoch "
+                    + "\(epoch).",
                 attempted: "closing"
             )
         }
@@ -198,11 +203,11 @@ extension FailoverMachine {
     }
 
     private func refusal(during closing: Closing, _ attempted: String) -> FailoverError {
-        let change = closing.isHandover ? "A handover" : "A failover"
+        let change = closing.isHandover ? "A switchover" : "A failover"
         return FailoverError(
             code: .illegalTransition,
-            message: "\(attempted) is not possible now. \(change) from '\(actingPrimary)' is under way, as closing "
-                + "\(closing.number). Wait for its end.",
+            message: "\(attempted) is not possible now. \(change) from '\(actingPrimary)' is in progress (closing "
+                + "\(closing.number)). Wait for it to finish.",
             region: actingPrimary,
             attempted: attempted
         )

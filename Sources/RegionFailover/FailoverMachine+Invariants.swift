@@ -20,7 +20,10 @@ extension FailoverMachine {
             throw .invariantViolated("the longest lease of the epoch is \(leases.longestMilliseconds) ms")
         }
         if let successor = leases.closing?.successor, index(of: successor).map({ regions[$0].role }) != .secondary {
-            throw .invariantViolated("region '\(successor)' is to lead, but is no secondary", region: successor)
+            throw .invariantViolated(
+                "region '\(successor)' is the designated successor, but is not a secondary",
+                region: successor
+            )
         }
     }
 

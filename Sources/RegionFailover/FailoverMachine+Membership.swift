@@ -33,7 +33,7 @@ extension FailoverMachine {
             throw .illegalTransition(
                 status,
                 attempted: "readmit",
-                "It leads the deployment; promote another region before this one can become a secondary."
+                "It is the acting primary; promote another region before this one can become a secondary."
             )
         }
         let isMember = status.role == .secondary && status.state == .healthy
@@ -130,7 +130,7 @@ extension FailoverMachine {
             throw .illegalTransition(
                 status,
                 attempted: "configure",
-                "It leads the deployment and cannot be removed; promote another region first."
+                "It is the acting primary and cannot be removed; promote another region first."
             )
         }
         guard !force else { return }

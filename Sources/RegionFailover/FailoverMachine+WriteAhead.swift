@@ -33,8 +33,9 @@ extension FailoverError {
     package static func diverged(_ region: RegionID) -> Self {
         Self(
             code: .needsResync,
-            message: "Region '\(region)' cannot lead, because its database differs from the write-ahead log. Replace "
-                + "the database with a copy of a healthy one; the mark then clears by itself.",
+            message: "Region '\(region)' cannot become the primary, because its database differs from the write-ahead "
+                + "log. Replace the database with a copy of a healthy one; the resync flag is then cleared "
+                + "automatically.",
             region: region
         )
     }

@@ -20,8 +20,8 @@ package struct HTTPAddress: Sendable, Equatable {
         let given = given.trimmingWhitespace
         guard !given.unicodeScalars.contains(where: \.isBlankOrInvisible) else {
             throw Fault(
-                description: "it contains a blank or an invisible character. Remove a comment after it, and write a "
-                    + "blank that belongs to it as %20"
+                description: "it contains a space or an invisible character. Remove any trailing comment, and write a "
+                    + "space in the URL as %20"
             )
         }
         text = given.utf8.map { $0 < 0x80 ? String(Unicode.Scalar($0)) : "%" + String($0, radix: 16, uppercase: true) }

@@ -32,10 +32,11 @@ extension CurlResponse {
     /// The misconfiguration behind a response that any request would get, whatever its writes; nil for other responses.
     var configurationError: String? {
         switch status {
-        case 401...403: "The server refuses the credentials: check the token and the client certificate"
-        case 407, 511: "A proxy refuses the credentials: check http_proxy and https_proxy"
-        case 404, 405, 410, 414, 501: "The server takes no POST at this URL: check its path, and the routes of a proxy"
-        case 406, 411, 415, 417, 431, 494: "The server refuses the headers of the request: check them"
+        case 401...403: "The server rejected the credentials: check the token and the client certificate"
+        case 407, 511: "A proxy rejected the credentials: check http_proxy and https_proxy"
+        case 404, 405, 410, 414, 501:
+            "The server does not accept POST at this URL: check the path and any proxy's routes"
+        case 406, 411, 415, 417, 431, 494: "The server rejected the request headers: check them"
         case 426, 497, 505: "The server needs another protocol: check the URL's scheme and port"
         case 495, 496: "The server needs a valid client certificate"
         // nginx reports its codes 494 to 497 as 400, with these phrases in its error page. The last phrase is that of
@@ -43,7 +44,7 @@ extension CurlResponse {
         case 400 where excerpt.contains("SSL certificate") && excerpt.contains("<center>"):
             "The server needs a valid client certificate"
         case 400 where excerpt.contains("Request Header Or Cookie Too Large"):
-            "The server refuses the headers of the request: check them"
+            "The server rejected the request headers: check them"
         case 400 where excerpt.contains("sent to HTTPS port") || excerpt.contains("request to an HTTPS server"):
             "The server needs TLS: use https:// instead of http://"
         default: nil
@@ -62,7 +63,7 @@ extension CurlResponse {
 extension RegionUnavailable {
     /// Creates the error for a request that got no response.
     init(_ error: CurlError, from url: URL) {
-        self.init("\(url.shown) gave no answer: \(error.reason)", isUnreachable: !error.isSent)
+        self.init("\(url.shown) did not respond: \(error.reason)", isUnreachable: !error.isSent)
     }
 
     /// Creates the error for a request that was not sent, because a file of headers or certificates is invalid.

@@ -38,7 +38,9 @@ public struct HTTPClientTLS: Sendable, Hashable {
         }
         let isEncrypted = lines.contains { $0.hasPrefix("-----BEGIN ENCRYPTED") || $0.hasPrefix("DEK-Info:") }
         guard !isEncrypted else {
-            throw TextFile.Fault("\(name) has a key with a password; 'openssl pkey -in OLD -out NEW' removes that")
+            throw TextFile.Fault(
+                "\(name) has a password-protected key; decrypt it with 'openssl pkey -in OLD -out NEW'"
+            )
         }
         return file.pem
     }

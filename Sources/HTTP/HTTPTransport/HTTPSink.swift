@@ -239,7 +239,7 @@ public struct HTTPSink: ReplayTarget {
         let said = answer.excerpt.isEmpty ? "" : ": \(answer.excerpt)"
         let what = "\(url.shown) answered \(answer.status)"
         switch answer.status {
-        case 200..<300 where answer.isBroken: throw RegionUnavailable("\(what), but the answer was cut off")
+        case 200..<300 where answer.isBroken: throw RegionUnavailable("\(what), but the response was cut off")
         case 200..<300: return
         case 300..<400:
             let other = answer.headers["location"].flatMap { URL(string: $0, relativeTo: url)?.absoluteURL.shown }
@@ -253,7 +253,7 @@ public struct HTTPSink: ReplayTarget {
             throw RegionUnavailable(what + said, retryAfterMilliseconds: wait)
         default:
             guard let cause = answer.configurationError else { throw Refused(description: what + said) }
-            let quoted = answer.excerpt.isEmpty ? "" : ". It said\(said)"
+            let quoted = answer.excerpt.isEmpty ? "" : ". Response\(said)"
             var error = RegionUnavailable("\(what). \(cause)\(quoted)", isUnreachable: true)
             error.retryAfterMilliseconds = answer.retryAfterMilliseconds
             throw error
@@ -288,7 +288,9 @@ extension HTTPSink: NegotiatingTarget {
         own[DeliveryHeader.after] = options.after.map { "\($0)" }
         var body = batch.jsonLines(values: values)
         if options.isCompressed {
-            guard let encoded = ContentCoding.encode(body) else { throw BatchDeclined(.encoding, "zstd has no memory") }
+            guard let encoded = ContentCoding.encode(body) else {
+                throw BatchDeclined(.encoding, "zstd is out of memory")
+            }
             (body, own[DeliveryHeader.contentEncoding]) = (encoded, "zstd")
         }
         return try request("POST", batch, own: own, body: body)

@@ -128,7 +128,7 @@ package struct NodeClient: Sendable {
         if [401, 403].contains(answer.status) {
             return HoldfastError(
                 code: .notPermitted,
-                message: "The node refuses the request: \(message) Set HOLDFAST_TOKEN to one of its tokens."
+                message: "The node rejected the request: \(message) Set HOLDFAST_TOKEN to one of its tokens."
             )
         }
         guard let error, let known = try? HoldfastError(error) else {
@@ -136,14 +136,14 @@ package struct NodeClient: Sendable {
             return answer.isTemporaryError
                 ? unanswered("a proxy returned \(reason)", isInDoubt: isChange) : notANode("it has \(reason)")
         }
-        return message.hasPrefix("There is no POST") ? notANode("it lacks the routes for the tool") : known
+        return message.hasPrefix("There is no POST") ? notANode("it lacks the routes that this tool needs") : known
     }
 
     private func unanswered(_ reason: String, isInDoubt: Bool) -> HoldfastError {
         let effect =
             isInDoubt
             ? "The outcome is unknown: check the state before you repeat the command."
-            : "This request has changed nothing. Check the URL and whether the node runs, or use another replica."
+            : "Nothing was changed. Check the URL and whether the node is running, or use another replica."
         return HoldfastError(
             code: isInDoubt ? .outcomeUnknown : .closed,
             message: "\(base) does not respond: \(reason). \(effect)"

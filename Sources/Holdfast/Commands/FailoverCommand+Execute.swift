@@ -150,7 +150,7 @@ extension FailoverCommand {
         case .pause(let region, _, _): return .events(try machine.pauseReplay(region, pending: pending, now: now))
         case .resume(let region, _): return .events(try machine.resumeReplay(region, pending: pending, now: now))
         case .clearResync(let region): return .events(try machine.clearResync(region, pending: pending, now: now))
-        default: preconditionFailure("a command that is not the machine's")
+        default: preconditionFailure("the failover machine does not handle this command")
         }
     }
 
@@ -259,7 +259,7 @@ extension StoreTransaction {
         _ body: (inout FailoverMachine, [RegionID: QueueSummary]) throws(FailoverError) -> FailoverOutcome,
         then: (inout StoreTransaction) throws(HoldfastError) -> Void = { (_) throws(HoldfastError) in }
     ) throws(HoldfastError) -> FailoverOutcome {
-        guard let failover = core.failover else { preconditionFailure("a store without a deployment decides nothing") }
+        guard let failover = core.failover else { preconditionFailure("a store without a deployment has no machine") }
         let pending = try summaries(now: now)
         let (outcome, epoch, changesLeases) = try failover.decide { (machine) throws(FailoverError) in
             let before = machine.leases

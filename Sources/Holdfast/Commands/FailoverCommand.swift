@@ -74,7 +74,7 @@ package enum FailoverCommand: Sendable, Hashable {
             throw HoldfastError(
                 code: .illegalTransition,
                 message:
-                    "Another request has added or removed a region meanwhile. Nothing was changed. Repeat this one."
+                    "A concurrent request added or removed a region. Nothing was changed. Retry this request."
             )
         }
     }

@@ -65,7 +65,7 @@ package final class ControlClient: Sendable {
             socket = try UnixSocket(connectingTo: directory + "/" + DataFile.socketName)
         } catch {
             guard error.number == EAGAIN else { return nil }
-            throw HoldfastError(code: .overloaded, message: "Too many clients wait for the service. Try again later.")
+            throw HoldfastError(code: .overloaded, message: "Too many clients are waiting to connect. Try again later.")
         }
         let hello = ControlMessage(
             "hello",
@@ -76,8 +76,8 @@ package final class ControlClient: Sendable {
             throw HoldfastError(
                 code: .inUse,
                 message:
-                    "The service that has the store open\(socket.peer.map { " (pid \($0))" } ?? "") did not answer within "
-                    + "\(milliseconds) ms. Nothing was changed. Check whether it is stopped or hangs."
+                    "The service that has the store open\(socket.peer.map { " (pid \($0))" } ?? "") did not respond "
+                    + "within \(milliseconds) ms. Nothing was changed. Check whether it is stopped or hung."
             )
         }
         return (socket, answer)
@@ -102,7 +102,7 @@ package final class ControlClient: Sendable {
             if case .new = request.content { isRepeatable = false }
             throw HoldfastError(
                 code: .outcomeUnknown,
-                message: "The service ended before it answered, so the outcome is unknown. "
+                message: "The connection to the service ended before it responded, so the outcome is unknown. "
                     + (isRepeatable
                         ? "It is safe to repeat the command: nothing is done twice."
                         : "It is not safe to repeat the command: writes without an identity could be queued twice.")

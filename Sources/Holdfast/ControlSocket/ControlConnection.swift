@@ -93,8 +93,8 @@ final class ControlConnection: Sendable {
                     throw HoldfastError(
                         code: .overloaded,
                         message:
-                            "The requests of all clients have more than \(ControlServer.Clients.bytesMax) bytes. Nothing "
-                            + "was changed. Try again later, or with fewer writes."
+                            "The pending requests of all clients exceed \(ControlServer.Clients.bytesMax) bytes. "
+                            + "Nothing was changed. Try again later, or with fewer writes."
                     )
                 }
             }

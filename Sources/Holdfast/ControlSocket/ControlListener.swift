@@ -45,7 +45,7 @@ final class ControlListener: Sendable {
             guard bound != nil, FileSystem.exists(data), let new = try? Self.bind(path, beside: data) else { return }
             bound = new
             logger.warning(
-                "The control socket was deleted, and is created again",
+                "The control socket was deleted, and has been recreated",
                 metadata: ["holdfast.path": "\(path)"]
             )
         }

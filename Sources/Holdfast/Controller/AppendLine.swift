@@ -121,7 +121,7 @@ final class AppendLine: Sendable {
         guard !Task.isCancelled else {
             throw HoldfastError(
                 code: .cancelled,
-                message: "The task was cancelled while it waited for room. Nothing of the call was queued."
+                message: "The task was cancelled while it waited for space in a queue. None of its writes were queued."
             )
         }
         // A timeout cancels the running attempt. Report that as a full queue, not as a cancellation.

@@ -40,8 +40,8 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
                 case .paused: pauseReason.isEmpty ? "paused" : "paused: \(pauseReason)"
                 case .nearLimit: limitUse ?? 0 >= 1 ? "at its limit" : "above 80 % of its limit"
                 case .silent: state.rawValue
-                case .awaitsReadmission: "waits for its readmission"
-                case .sendsFail: "sends fail"
+                case .awaitsReadmission: "is waiting to be readmitted"
+                case .sendsFail: "deliveries are failing"
                 case .noAddress: "has no address"
                 }
             }
@@ -74,7 +74,9 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         if let tickFailure, failure == nil { concerns.append("the last tick failed: \(tickFailure.code)") }
         if let spaceRefusal { concerns.append("no space for appends: \(spaceRefusal.field ?? "disk")") }
         if !awaitedRegions.isEmpty {
-            concerns.append("the write-ahead log waits for \(awaitedRegions.map(\.rawValue).joined(separator: ", "))")
+            concerns.append(
+                "the write-ahead log is waiting for \(awaitedRegions.map(\.rawValue).joined(separator: ", "))"
+            )
         }
         if let totalUse, totalUse >= 0.8 {
             concerns.append(totalUse >= 1 ? "at the limit of all queues" : "above 80 % of the limit of all queues")

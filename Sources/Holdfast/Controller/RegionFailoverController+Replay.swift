@@ -183,8 +183,8 @@ extension RegionFailoverController {
                 var error = HoldfastError(
                     code: .replayPending,
                     message:
-                        "Region '\(point.region)' has still to receive \(pending) of the "
-                        + "entries up to position \(point.through). Nothing changed: wait again, or check its replay.",
+                        "Region '\(point.region)' has not yet received \(pending) of the entries up to position "
+                        + "\(point.through). Nothing was changed. Wait again, or check its replay.",
                     region: point.region
                 )
                 error.count = pending
@@ -205,8 +205,8 @@ extension RegionFailoverController {
                 throw HoldfastError(
                     code: .staleToken,
                     message:
-                        "The sync point is from another store, or from a queue of region '\(point.region)' that was "
-                        + "removed since. Take a new one.",
+                        "The sync point is from another store, or from a queue of region '\(point.region)' that has "
+                        + "since been removed. Take a new sync point.",
                     region: point.region
                 )
             }

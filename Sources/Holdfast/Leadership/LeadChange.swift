@@ -58,7 +58,7 @@ package struct LeadChange {
             return try await failOver(region, .failover(to: nil, force: false), epoch)
         case .replacePrimary(let region, let successor, let force, let epoch):
             return try await failOver(region, .failover(to: successor, force: force), epoch)
-        default: preconditionFailure("\(command) changes no lead")
+        default: preconditionFailure("\(command) does not change the primary")
         }
     }
 
@@ -89,7 +89,8 @@ package struct LeadChange {
                 throw HoldfastError(
                     code: .outcomeUnknown,
                     message:
-                        "The task was cancelled after '\(failed)' was closed. The controller finishes the failover."
+                        "The task was cancelled after the failover of '\(failed)' had begun. The controller will "
+                        + "complete the failover."
                 )
             }
         }
@@ -103,8 +104,9 @@ package struct LeadChange {
         else {
             throw HoldfastError(
                 code: .illegalTransition,
-                message: "No failover of '\(failed)' is under way as closing \(number). Nothing changed. Begin the "
-                    + "failover first, then make sure that the region is off, and name the closing that it shows.",
+                message: "There is no pending failover of '\(failed)' with closing number \(number). Nothing was "
+                    + "changed. Start the failover, make sure that the region is off, and then pass the number that "
+                    + "the failover reports.",
                 region: failed
             )
         }
@@ -116,7 +118,8 @@ package struct LeadChange {
             throw HoldfastError(
                 code: .noSecondaryAvailable,
                 message:
-                    "No region can take over any more, so the failover is withdrawn, and '\(failed)' stays the acting primary.",
+                    "No region can take over any more, so the failover was aborted, and '\(failed)' stays the acting "
+                    + "primary.",
                 region: failed
             )
         }
@@ -247,17 +250,18 @@ package struct LeadChange {
     private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(5))) != nil }
 
     private func late(_ region: RegionID, _ within: Int64) -> HoldfastError {
-        guard let progress = told?.progress else { preconditionFailure("a wait has told no progress") }
+        guard let progress = told?.progress else { preconditionFailure("a wait ended without reporting progress") }
         let (isOfPrimary, advice) =
             switch progress.stage {
-            case .leases: (true, "This process stood still beyond the deadline. Try again, or allow more time.")
-            case .oldPrimary: (true, "Check that its LeadKeeper runs, or use a failover.")
-            case .catchingUp, .target: (false, "Check its replay, or allow more time.")
+            case .leases: (true, "This process was stalled until after the deadline. Try again, or allow more time.")
+            case .oldPrimary: (true, "Check that its LeadKeeper is running, or use a failover.")
+            case .catchingUp, .target: (false, "Check the target's replay, or allow more time.")
             }
         var error = HoldfastError(
             code: isOfPrimary ? .illegalTransition : .replayPending,
             message:
-                "The switchover has waited \(within) ms in vain: \(progress). '\(progress.primary)' goes on leading. \(advice)",
+                "The switchover timed out after \(within) ms: \(progress). '\(progress.primary)' remains the primary. "
+                + "\(advice)",
             region: isOfPrimary ? progress.primary : region
         )
         error.count = isOfPrimary ? nil : progress.behind.entries
@@ -269,12 +273,13 @@ package struct LeadChange {
         return HoldfastError(
             code: .illegalTransition,
             message:
-                "Closing \(number) was withdrawn or replaced. '\(machine.actingPrimary)' leads in epoch \(machine.epoch)\(other)."
+                "The change of primary (closing \(number)) was aborted or superseded. '\(machine.actingPrimary)' is "
+                + "the primary in epoch \(machine.epoch)\(other)."
         )
     }
 
     private static let cancelled = HoldfastError(
         code: .cancelled,
-        message: "The task was cancelled, and the lead has not moved."
+        message: "The task was cancelled, and the primary has not changed."
     )
 }

@@ -142,14 +142,15 @@ public final class LeadKeeper: Sendable {
         let reason: String
         if let answer = state.answer, let closing = answer.closing {
             reason =
-                "the lead is moving away from '\(answer.lead.region)', as closing \(closing). Try again in a moment"
+                "the primary '\(answer.lead.region)' is being replaced (closing \(closing)). Try again in a moment"
         } else if let lead = state.answer?.lead, lead.region != region {
-            reason = "region '\(lead.region)' leads, in epoch \(lead.epoch). Send the write there"
+            reason = "region '\(lead.region)' is the primary in epoch \(lead.epoch). Send the write there"
         } else if waitsForBacklog, let backlog = state.answer?.backlog {
             reason = "it was promoted, and must first apply its queue of \(backlog) writes. See 'holdfast queues STORE'"
         } else {
             reason =
-                "it has no lease. \(state.failure ?? "The controller has not answered in time, or run() is not running")"
+                "it has no lease. "
+                + "\(state.failure ?? "The controller has not responded in time, or run() is not running")"
         }
         let message = "Region '\(region)' wrote nothing: \(reason)."
         return HoldfastError(code: .notLeader, message: message, region: state.answer?.lead.region)
@@ -205,12 +206,12 @@ public final class LeadKeeper: Sendable {
             throw error
         } catch {
             let isFirst = state.withLock { state in
-                defer { state.failure = "The last request has failed: \(error)" }
+                defer { state.failure = "The last lease request failed: \(error)" }
                 return state.failure == nil
             }
             guard isFirst, !Task.isCancelled else { return nil }
             logger.warning(
-                "A request for a lease has failed; it is repeated",
+                "A lease request failed; retrying",
                 metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"]
             )
             return nil
@@ -226,7 +227,7 @@ public final class LeadKeeper: Sendable {
         let milliseconds = max(1000 << min(4, state.withLock { $0.timeouts }), 8 * againMilliseconds)
         guard let answer = try await time.run(within: milliseconds, { try await self.ask(request) }) else {
             state.withLock { $0.timeouts += 1 }
-            throw RegionUnavailable("no answer in \(milliseconds) ms")
+            throw RegionUnavailable("no response within \(milliseconds) ms")
         }
         return answer
     }

@@ -17,8 +17,8 @@ extension Logger {
         log(
             level: dead > 0 || lead.pending.needsResync ? .warning : .notice,
             """
-            Region '\(region)' leads now, in place of '\(lead.replaced)': epoch \(lead.epoch); writes that it \
-            lacks: \(missing) queued, \(dead) dead letters; decided by \(caller)
+            Region '\(region)' is now the primary, replacing '\(lead.replaced)': epoch \(lead.epoch); missing \
+            writes: \(missing) queued, \(dead) dead letters; decided by \(caller)
             """,
             metadata: [
                 "holdfast.region": "\(region)", "holdfast.replaced": "\(lead.replaced)",

@@ -32,16 +32,16 @@ public struct LeadProgress: Sendable, Hashable, CustomStringConvertible {
     /// A human-readable summary on one line.
     public var description: String {
         let lacks = target.map { region in
-            "'\(region)' lacks \(behind.entries) \(behind.entries == 1 ? "write" : "writes")"
-                + (behind.entries > 0 ? ", the oldest for \(behind.oldestMilliseconds) ms" : "")
+            "'\(region)' is behind by \(behind.entries) \(behind.entries == 1 ? "write" : "writes")"
+                + (behind.entries > 0 ? ", with a lag of \(behind.oldestMilliseconds) ms" : "")
         }
         let closed = closing.map {
-            "'\(primary)' has been closed for \(closedMilliseconds) ms, as closing \($0.number)"
+            "'\(primary)' has been denied new leases for \(closedMilliseconds) ms (closing \($0.number))"
         }
         let reason =
             switch stage {
-            case .catchingUp: "'\(primary)' goes on writing until that is less than a second"
-            case .leases: "it can have a lease for \(leaseMilliseconds) ms more"
+            case .catchingUp: "'\(primary)' keeps accepting writes until the lag is below one second"
+            case .leases: "its last lease may be valid for another \(leaseMilliseconds) ms"
             case .oldPrimary: "it has not confirmed that all its writes are in the queues"
             case .target: "the target must receive the last writes"
             }

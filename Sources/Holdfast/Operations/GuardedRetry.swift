@@ -82,8 +82,8 @@ extension GuardedRetry.Refusal {
     package func message(_ region: RegionID) -> String {
         switch self {
         case .partOfKey(let letters):
-            "Under 'parkKey', all dead letters of a key must be retried together. Position \(letters[0].position) has the "
-                + "same key. Nothing was queued. Add it, or select with 'key'."
+            "Under 'parkKey', all dead letters of a key must be retried together. Position \(letters[0].position) has "
+                + "the same key, but was not selected. Nothing was queued. Add that position, or select with 'key'."
         case .replaced(let positions):
             "Nothing was queued, because '\(region)' would end with old values: \(positions.count) dead letters, the first "
                 + "at position \(positions[0]), would follow newer writes of the same keys. If a write replaces the whole "

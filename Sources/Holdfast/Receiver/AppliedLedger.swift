@@ -267,7 +267,7 @@ public final class AppliedLedger: Sendable {
         let result = Result { () throws(HoldfastError) in
             try opened.withLock { (ledger) throws(HoldfastError) in
                 guard var core = ledger?.core else {
-                    throw HoldfastError(code: .closed, message: "The ledger has been closed. Open it again to go on.")
+                    throw HoldfastError(code: .closed, message: "The ledger has been closed. Reopen it to continue.")
                 }
                 // If `body` throws, the ledger keeps its old state, except for `poison`.
                 defer { if let poison = core.poison { known.withLock { $0.poison = poison.forLedger(path) } } }

@@ -234,8 +234,8 @@ struct LedgerCore: Sendable {
             throw .full(
                 nil,
                 limit: "fileSize",
-                "The ledger would grow beyond \(limit) bytes, the process's limit on the size of files. Nothing of the "
-                    + "call was stored. Raise the limit ('ulimit -f')."
+                "The ledger would grow beyond \(limit) bytes, the process's limit on the size of files. Nothing was "
+                    + "stored. Raise the limit ('ulimit -f')."
             )
         }
         let size = Int(try system { () throws(SystemError) in try file.size() })

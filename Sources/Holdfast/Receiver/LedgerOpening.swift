@@ -67,9 +67,10 @@ struct OpenLedger: Sendable {
             throw HoldfastError(
                 code: .notFound,
                 message: wasThere
-                    ? "'\(data)' is missing, but the LOCK beside it says that the directory was in use. Do not create "
-                        + "a new ledger: it would apply every write again. Search for the file, or for a missing mount."
-                    : "There is no ledger here: '\(data)' does not exist. Make one with create."
+                    ? "'\(data)' is missing, but the LOCK file shows that the directory has been used. Do not "
+                        + "create a new ledger: it would apply every write again. Search for the file, or for a "
+                        + "missing mount."
+                    : "There is no ledger here: '\(data)' does not exist. Call 'create' to make one."
             )
         }
         let directory = try hold(path)
@@ -78,8 +79,7 @@ struct OpenLedger: Sendable {
         guard let tables = try self.tables(lmdb) else {
             throw HoldfastError(
                 code: .notFound,
-                message: "There is no ledger here: its creation in '\(path)' was interrupted. Make it again with "
-                    + "create."
+                message: "There is no ledger here: its creation in '\(path)' was interrupted. Call 'create' again."
             )
         }
         let epoch = try epoch(lmdb, tables)
@@ -191,8 +191,8 @@ struct OpenLedger: Sendable {
         guard version <= LedgerRow.currentVersion else {
             throw HoldfastError(
                 code: .formatTooNew,
-                message: "The ledger has format \(version); this version of Holdfast knows format "
-                    + "\(LedgerRow.currentVersion). Nothing was touched. Use a newer one."
+                message: "The ledger has format \(version); this version of Holdfast supports format "
+                    + "\(LedgerRow.currentVersion). Nothing was changed. Upgrade Holdfast."
             )
         }
     }

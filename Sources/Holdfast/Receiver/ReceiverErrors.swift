@@ -66,8 +66,8 @@ extension HoldfastError {
     static func appliedConflict(_ identity: WriteIdentity, index: Int, earlier: Int) -> Self {
         var error = Self(
             code: .identityConflict,
-            message: "Writes \(earlier) and \(index) of the call differ, but both are sequence \(identity.sequence) of "
-                + "'\(identity.origin)', incarnation \(identity.incarnation). Nothing of the call was applied.",
+            message: "Writes \(earlier) and \(index) of the call differ, but both are sequence \(identity.sequence) "
+                + "of '\(identity.origin)', incarnation \(identity.incarnation). None of the writes were applied.",
             region: identity.origin
         )
         error.index = index
@@ -110,8 +110,8 @@ extension HoldfastError {
                 + "a ledger; stop that process first."
         case .networkFileSystem:
             error.message =
-                "The directory is on a network file system, where locks and mapped memory do not mean what a ledger "
-                + "needs. Put it on a local disk."
+                "The directory is on a network file system, where file locks and memory mapping are not reliable "
+                + "enough for a ledger. Put it on a local disk."
         default: break
         }
         return error
@@ -123,8 +123,8 @@ extension HoldfastError {
         switch code {
         case .full where systemCall != nil:
             error.message =
-                "There is no room for the ledger to grow. Nothing of the call was stored. Free space on the disk, and "
-                + "apply the same writes again."
+                "There is no room for the ledger to grow. Nothing was stored. Free space on the disk, and apply the "
+                + "same writes again."
         case .damaged where systemCall != nil:
             error.message = "The ledger's file is damaged. Nothing was changed. " + Self.ledgerAdvice
         default: break

@@ -70,7 +70,7 @@ extension ControlTarget {
 
 extension RegionUnavailable {
     fileprivate static var notAController: Self {
-        Self("the answer is not that of a controller: check the link's address")
+        Self("the response did not come from a controller: check the link's address")
     }
 }
 

@@ -55,7 +55,7 @@ final class OutboxRelay: RegionWorker {
             do {
                 let hasMoved = try await relay()
                 failure.withLock { $0 = nil }
-                if outage.end() { logger.notice("The outbox is emptied again") }
+                if outage.end() { logger.notice("The outbox relay has recovered") }
                 if hasMoved { continue }
                 if isLast { return }
                 await stop.wakeUps.wait(for: nil, after: version, atMost: Self.pauseMilliseconds)
@@ -63,7 +63,7 @@ final class OutboxRelay: RegionWorker {
                 failure.withLock { $0 = error }
                 if outage.admit() != nil {
                     warn(
-                        "Saved writes do not reach the queues; they stay in the outbox, and the relay tries again",
+                        "The relay cannot append to the queues; the writes stay in the outbox, and it will retry",
                         error
                     )
                 }

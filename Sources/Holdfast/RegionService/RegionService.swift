@@ -147,7 +147,7 @@ public final class RegionService: Sendable {
         async throws -> Value
     {
         guard !ending.isEnded else {
-            throw HoldfastError(code: .notLeader, message: "Region '\(region)' wrote nothing: its service is ending.")
+            throw HoldfastError(code: .notLeader, message: "Region '\(region)' wrote nothing: it is shutting down.")
         }
         defer { worker?.stop.wakeUps.wake(region) }
         return try await keeper.write(waitMilliseconds: waitMilliseconds, body)

@@ -22,7 +22,7 @@ enum RequestTable {
         guard (1...bytesMax).contains(request.utf8.count) else {
             throw .invalid(
                 field: "request",
-                "The ID of a request has 1 to \(bytesMax) bytes; this one has \(request.utf8.count). Nothing was saved."
+                "A request ID must have 1 to \(bytesMax) bytes; this one has \(request.utf8.count). Nothing was saved."
             )
         }
     }

@@ -47,7 +47,8 @@ package final class ConsumerRegistry: Sendable {
         guard uses.withLock({ $0.insert(use).inserted }) else {
             throw HoldfastError(
                 code: .replayerActive,
-                message: "Another client of the service reads the batches of region '\(region)'. End that one first.",
+                message: "Another client of the service is consuming the queue of region '\(region)'. Stop that "
+                    + "client first.",
                 region: region
             )
         }

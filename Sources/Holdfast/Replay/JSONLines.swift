@@ -52,6 +52,9 @@ extension [QueueEntry] {
 
 extension HoldfastError {
     fileprivate static func postedLines(_ fault: String) -> Self {
-        .invalid(field: "jsonLines", "\(fault) Nothing was changed. Post the lines that 'jsonLines' or HTTPSink makes.")
+        .invalid(
+            field: "jsonLines",
+            "\(fault) Nothing was changed. Post the format that 'jsonLines' or HTTPSink produces."
+        )
     }
 }

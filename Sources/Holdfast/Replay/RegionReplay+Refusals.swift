@@ -48,7 +48,7 @@ extension RegionReplay {
         progress.wait.skip()
         switch look.settings.exhaustion {
         case .halt:
-            log(.error, "The replay is paused: the region refused an entry too often", position(batch.first, reason))
+            log(.error, "The replay is paused: an entry reached the attempt limit", position(batch.first, reason))
             try await note(attempts, of: batch)
             let why = "position \(batch.first) was refused \(attempts) times: \(reason)"
             try await queues.execute(.pause(region, reason: why, until: nil))
@@ -93,7 +93,7 @@ extension RegionReplay {
         guard refusals.count == most else { return }
         log(
             .error,
-            "The replay is paused: the region refuses one entry after the other",
+            "The replay is paused: the region rejected several entries in a row",
             position(batch.first, reason, refusals.count)
         )
         let why =

@@ -55,11 +55,11 @@ extension RegionReplay {
             progress.attempts += 1
             guard declines.admit() != nil else { return }
             let metadata = position(batch.first, declined.description, UInt64(batch.entries.count))
-            log(.notice, "The region declined a batch; it is sent again smaller, uncompressed or alone", metadata)
+            log(.notice, "The region declined a batch; retrying it smaller, uncompressed or unpipelined", metadata)
         case .misdirected(let reason):
             status.withLock { $0.lastError = reason }
             metrics.failed()
-            log(.error, "The replay is paused: it needs another address", position(batch.first, reason))
+            log(.error, "The replay is paused: the region's address is wrong", position(batch.first, reason))
             try await queues.execute(.pause(region, reason: reason, until: nil))
         case .refused(let reason):
             progress.attempts += 1
@@ -182,7 +182,7 @@ extension RegionReplay {
         progress.logged = (failures, now)
         log(
             .warning,
-            "A send failed; it is tried again",
+            "A send failed; retrying",
             ["holdfast.failures": "\(failures)", "holdfast.error": "\(reason)"]
         )
     }

@@ -138,7 +138,7 @@ final class RegionReplay: Sendable {
                 case .staleToken: continue
                 case .unknownRegion:
                     if !progress.isAway {
-                        log(.notice, "The region has left the deployment; its replay waits until it is back", [:])
+                        log(.notice, "The region was removed from the deployment; its replay waits for its return", [:])
                     }
                     progress.isAway = true
                     await waitForChange(after: version)

@@ -95,7 +95,7 @@ struct ReplaySend: Sendable {
 
     private func outcome(_ error: (any Error)?, _ missedTimeout: Int64?) -> Outcome {
         guard let error else { return .delivered }
-        if let missedTimeout { return .unavailable(RegionUnavailable("no answer within \(missedTimeout) ms")) }
+        if let missedTimeout { return .unavailable(RegionUnavailable("no response within \(missedTimeout) ms")) }
         if Task.isCancelled || stop.isEnded && error is CancellationError { return .givenBack }
         if let unavailable = error as? RegionUnavailable { return .unavailable(unavailable) }
         if let declined = error as? BatchDeclined { return .declined(declined) }

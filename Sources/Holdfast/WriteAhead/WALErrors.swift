@@ -20,16 +20,16 @@ extension HoldfastError {
     package static var noWAL: Self {
         Self(
             code: .notConfigured,
-            message: "The deployment does not use write-ahead replication. Nothing was changed. It begins to when a "
-                + "ReplicatedDatabase first reaches this store."
+            message: "The deployment does not use write-ahead replication. Nothing was changed. It is enabled when a "
+                + "ReplicatedDatabase first connects to this store."
         )
     }
 
     static func undelivered(_ queue: QueueSummary, of region: RegionID) -> Self {
         var error = Self(
             code: .replayPending,
-            message: "Write-ahead replication cannot start, because region '\(region)' has \(queue.entries) queued "
-                + "writes and \(queue.dead) dead letters from before. Nothing was changed. Deliver or drop them first.",
+            message: "Write-ahead replication cannot start, because region '\(region)' still has \(queue.entries) "
+                + "queued writes and \(queue.dead) dead letters. Nothing was changed. Deliver or drop them first.",
             region: region
         )
         error.count = queue.entries
@@ -41,8 +41,8 @@ extension HoldfastError {
         return Self(
             code: .illegalTransition,
             message:
-                "The write-ahead log is being reset, and waits for the databases of: \(names). Nothing was queued. "
-                + "Start those regions, or see 'holdfast replication status STORE'."
+                "The write-ahead log is being reset, and is waiting for the databases of these regions: \(names). "
+                + "Nothing was queued. Start those regions, or see 'holdfast replication status STORE'."
         )
     }
 
@@ -102,8 +102,9 @@ extension HoldfastError {
     static func markClearsItself(_ region: RegionID) -> Self {
         Self(
             code: .illegalTransition,
-            message: "With write-ahead replication, the mark of region '\(region)' clears by itself as soon as its "
-                + "database matches the log. Nothing was changed. Replace the database with a copy of a healthy one.",
+            message: "With write-ahead replication, the resync flag of region '\(region)' is cleared automatically as "
+                + "soon as its database matches the log. Nothing was changed. Replace the database with a copy of a "
+                + "healthy one.",
             region: region
         )
     }
@@ -114,8 +115,8 @@ extension HoldfastError {
     static func needsTarget(_ region: RegionID) -> Self {
         var error = Self.invalid(
             field: walField,
-            "The queue of region '\(region)' holds a write-ahead log, which only a ReplicatedDatabase or a replica can "
-                + "deliver. Nothing was sent. Start the service that has this store."
+            "The queue of region '\(region)' holds a write-ahead log, which only a ReplicatedDatabase or a replica "
+                + "can deliver. Nothing was sent. Start the service that owns this store."
         )
         error.region = region
         return error
@@ -127,7 +128,7 @@ extension HoldfastError {
         Self(
             code: .replayPending,
             message: "The table holdfast_outbox has writes that other regions may lack. Nothing was changed. Follow "
-                + "'Moving from an outbox' in the article 'Write-ahead replication'."
+                + "'Moving from an outbox' in Documentation/WriteAhead.md."
         )
     }
 
@@ -143,8 +144,8 @@ extension HoldfastError {
     static func wrongRecipient(_ addressed: RegionID, actual: RegionID) -> Self {
         .invalid(
             field: "region",
-            "This is region '\(actual)', but the message is for '\(addressed)'. Nothing was changed. Correct the address "
-                + "of '\(addressed)' in the process that has the store."
+            "This is region '\(actual)', but the message is for '\(addressed)'. Nothing was changed. Correct the "
+                + "address of '\(addressed)' in the process that hosts the store."
         )
     }
 
@@ -153,7 +154,7 @@ extension HoldfastError {
             code: .replayPending,
             message:
                 "Region '\(region)' could not apply the entry at index \(entry.position.index), and has rolled back "
-                + "the batch. The store sends it again. The error was: \(cause)",
+                + "the batch. The store will send it again. The error was: \(cause)",
             region: region
         )
     }
@@ -169,7 +170,8 @@ extension HoldfastError {
     static func notAttempted(in region: RegionID, _ cause: String) -> Self {
         Self(
             code: Task.isCancelled ? .cancelled : .overloaded,
-            message: "Region '\(region)' has not begun the request. Repeat it with the same ID. The cause: \(cause)"
+            message: "Region '\(region)' has not started processing the request. Repeat it with the same ID. The "
+                + "cause: \(cause)"
         )
     }
 
