@@ -154,7 +154,8 @@ package struct NodeClient: Sendable {
         HoldfastError(
             code: .unknownCommand,
             message:
-                "The response of \(base) is not that of a current holdfast-node: \(reason). Check the URL, or update the node."
+                "The response of \(base) is not that of a current holdfast-node: \(reason). Check the URL, or update "
+                + "the node."
         )
     }
 }

@@ -3,10 +3,11 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-// Appends that check and update more of the store than its queues, and are therefore commands on a standalone store too.
+// Appends that read and update more than the queues. They run as commands even on a local store, where a plain append
+// does not.
 
 extension ControlTarget {
-    /// Executes the command that `command` makes of the compressed writes.
+    /// Compresses the writes into frames, builds a command from them with `command`, and executes it.
     func perform(
         appending writes: [OutstandingWrite],
         to regions: [RegionID],
@@ -19,7 +20,7 @@ extension ControlTarget {
         return try await perform(command(frames), adding: regions.flatMap { _ in frames.map(\.bytes.count) })
     }
 
-    /// Queues the writes of a region's outbox, and logs them if another region has become the primary meanwhile.
+    /// Queues writes from a region's outbox, and logs a warning if their origin is no longer the primary.
     func append(fromOutbox writes: [OutstandingWrite], to regions: [RegionID]) async throws(HoldfastError) {
         try AppendCall.checkRegions(regions)
         let receipts: [AppendReceipt]

@@ -2,15 +2,15 @@ package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
 
-// Every command must have the same effect on every replica. So nothing here reads the time or a random number: the
-// effect depends only on the command and on the state that earlier commands left.
+// Commands must be deterministic, so that they have the same effect on every replica. Nothing here reads a clock or
+// draws a random number: the effect depends only on the command and on the state that earlier commands left.
 
 extension FailoverCommand {
     /// Executes the command in a transaction.
     ///
-    /// An error before the first change is a refusal. An error after that aborts the transaction.
+    /// An error before the first change only rejects this command. A later error aborts the whole transaction.
     ///
-    /// `version`: The version that defines the command's effect; a standalone store always uses the newest.
+    /// `version`: The version that defines the command's effect; a local store always uses the newest.
     package func execute(
         in transaction: inout StoreTransaction,
         now: Timestamp,
@@ -72,7 +72,7 @@ extension FailoverCommand {
 
     // MARK: The machine
 
-    /// Executes a command that the failover machine decides on.
+    /// Executes a command that the failover state machine handles.
     private func change(
         _ transaction: inout StoreTransaction,
         _ now: Timestamp,
@@ -195,7 +195,7 @@ extension FailoverCommand.PendingChangeStep {
             )
             return .count(number, isLast: true)
         case .failover(let failed, let kind, let ifEpoch):
-            // Refuse now what would be refused after the wait, during which nobody can write.
+            // Reject a diverged successor now, rather than after the lease wait, during which no region can write.
             if case .failover(let region?, _) = kind, pending[region]?.isDiverged == true { throw .diverged(region) }
             return .count(try machine.closeForFailover(of: failed, kind, ifEpoch: ifEpoch, now: now), isLast: true)
         case .finish(let number):
@@ -208,13 +208,13 @@ extension FailoverCommand.PendingChangeStep {
 }
 
 extension StoreTransaction {
-    /// The acting primary and the epoch, with the changes of this transaction.
+    /// The acting primary and the epoch, including the uncommitted changes of this transaction.
     var currentLead: Lead {
         guard let failover = core.failover else { preconditionFailure("a store without a deployment has no primary") }
         return Lead(failover.working)
     }
 
-    /// Checks the frames of a command.
+    /// Validates the frames of a command, and builds the append call from them.
     ///
     /// `compares`: Whether a write with a known identity is compared with the queued write of that identity.
     func appendCall(
@@ -235,13 +235,13 @@ extension StoreTransaction {
                 comparesRepeated: compares
             )
         } catch {
-            // These bytes are unreadable on every replica, so refuse the command instead of reporting a damaged store.
+            // The fault is in the command, which no replica can decode. Reject it instead of reporting a damaged store.
             guard error.code == .damaged else { throw error }
             throw .invalid(field: "frames", error.message)
         }
     }
 
-    /// Throws `staleEpoch` if the caller expects another epoch than the current one.
+    /// Throws `staleEpoch` if the caller's expected epoch is not the current one.
     func checkEpoch(_ expected: UInt64?) throws(HoldfastError) {
         try core.failover?.decide { (machine) throws(FailoverError) in try machine.checkEpoch(expected) }
     }
@@ -252,7 +252,7 @@ extension StoreTransaction {
 
     /// Runs a command of the failover machine, changes the queues accordingly, and records the events.
     ///
-    /// `body`: Runs the command. An error from it is a refusal, and changes nothing.
+    /// `body`: Runs the command. If it throws, the command is rejected and nothing changes.
     /// `then`: Changes the queues.
     mutating func decide(
         now: Timestamp,

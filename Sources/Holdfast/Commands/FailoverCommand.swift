@@ -2,39 +2,39 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// A change of a deployment or of its queues.
+/// A deterministic state change of a deployment or of its queues.
 ///
-/// A standalone controller executes a command in its own store. A replicated controller proposes the command to the
-/// log, and every replica executes it from there: see ``execute(in:now:version:)``.
+/// A local controller executes a command directly in its store. A replicated controller proposes the command to the
+/// log, and every replica executes it once it is committed: see ``execute(in:now:version:)``.
 package enum FailoverCommand: Sendable, Hashable {
     /// Sets the configuration. The first such command creates the deployment, with `local` as its primary.
     case configure(FailoverConfiguration, limits: QueueLimits?, force: Bool, ifEpoch: UInt64?)
     case heartbeat(RegionID)
     /// Reports how long each region has been silent, in milliseconds.
     ///
-    /// Regions that are not listed keep their last-seen time. The command also drops entries that are too old, if the
-    /// policy is to drop.
+    /// Regions that are not listed keep their last-seen time. The command also drops entries that exceed their queue's
+    /// age limit, if the overflow policy allows dropping.
     case observe([RegionSilence])
     case demoteAndPromote(RegionID, ifEpoch: UInt64?)
-    /// Replaces the acting primary with a region that the caller names; from ``choosingVersion`` on.
+    /// Fails over to a successor that the caller names; requires ``choosingVersion``.
     case replacePrimary(RegionID, with: RegionID, force: Bool, ifEpoch: UInt64?)
     case switchover(RegionID, ifEpoch: UInt64?)
-    /// A step of a change of the acting primary that waits for leases; from ``choosingVersion`` on.
+    /// A step of a failover or switchover that must wait for leases; requires ``choosingVersion``.
     case closing(PendingChangeStep)
-    /// Changes only the lease of the configuration; from ``choosingVersion`` on.
+    /// Changes the lease duration, and keeps the rest of the configuration; requires ``choosingVersion``.
     case setLease(Int64?)
     case readmit(RegionID, maximumPending: UInt64, force: Bool, ifEpoch: UInt64?)
     case pause(RegionID, reason: String, until: Timestamp?)
-    /// `until`: If it is set, the command only ends a pause that was to last until then.
+    /// With `until`, resumes only if the current pause has that deadline, so a timer cannot end a newer pause.
     case resume(RegionID, until: Timestamp?)
     case clearResync(RegionID)
     case append([RegionID], [LogFrame], ifEpoch: UInt64?)
     /// `batch`: The batch that was sent; nil if the caller names only a position.
     case acknowledge(RegionID, through: UInt64, batch: SentBatch?, ifEpoch: UInt64?)
     case drain(RegionID, max: UInt32)
-    /// Removes the entries up to a place, which the caller has stored elsewhere; from ``choosingVersion`` on.
+    /// Removes the entries up to a position, after the caller has saved them elsewhere; requires ``choosingVersion``.
     case take(RegionID, through: QueuePlace)
-    /// Drops at once what the next append would drop; from ``choosingVersion`` on.
+    /// Enforces the queue's limits now, instead of at the next append; requires ``choosingVersion``.
     case dropExcess(RegionID)
     case setLimits(RegionID, QueueLimits)
     case setTotalLimits(TotalLimits)
@@ -42,23 +42,23 @@ package enum FailoverCommand: Sendable, Hashable {
     case park(RegionID, ParkedEntries)
     case retryDead(RegionID, DeadLetterSelection, below: UInt64)
     case dropDead(RegionID, DeadLetterSelection, below: UInt64)
-    /// Stores how often the region has refused the entry at this place, if it is still at the head of the queue.
+    /// Persists the number of rejected attempts for an entry, if it is still at the head of the queue.
     case setAttempts(RegionID, at: QueuePlace, UInt32)
-    /// Makes this version define the effect of all later commands of a replicated log.
+    /// Raises the command version, which defines the effect of all later commands in a replicated log.
     case raiseVersion(UInt32)
-    /// A change of the write-ahead log; from ``walVersion`` on.
+    /// A change to the write-ahead log; requires ``walVersion``.
     case wal(WALCommand)
-    /// An append that detects a restored outbox and counts late writes; from ``walVersion`` on.
+    /// An append that detects a restored outbox and counts late writes; requires ``walVersion``.
     case appendFromOutbox([RegionID], [LogFrame])
-    /// Takes entries out of a queue for an operator; from ``removalVersion`` on.
+    /// Drops, dead-letters or moves queued entries for an operator; requires ``removalVersion``.
     case remove(RemovalStep)
-    /// Another command, with conditions that are checked in its transaction; from ``contextVersion`` on.
+    /// Wraps a command with preconditions that are checked in its transaction; requires ``contextVersion``.
     indirect case withContext(FailoverCommand, Context)
 
-    /// The conditions of a command, and its cause.
+    /// The preconditions of a command, and who requested it and why.
     package struct Context: Sendable, Hashable {
         package var ifEpoch: UInt64?
-        /// The regions from which the caller has derived a new configuration.
+        /// The region list on which the caller based its new configuration; the command fails if it has changed.
         package var ifRegions: [RegionID]?
         /// Recorded in the history if the command changes the acting primary.
         package var cause: LeadCause?
@@ -67,7 +67,7 @@ package enum FailoverCommand: Sendable, Hashable {
             (self.ifEpoch, self.ifRegions, self.cause) = (ifEpoch, ifRegions, cause)
         }
 
-        /// Throws if a condition does not hold.
+        /// Throws if a precondition does not hold.
         package func check(_ machine: FailoverMachine) throws(HoldfastError) {
             try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             guard let ifRegions, ifRegions != machine.configuration.regions else { return }
@@ -79,16 +79,16 @@ package enum FailoverCommand: Sendable, Hashable {
         }
     }
 
-    /// The command with a context; the command itself if the context is empty.
+    /// Wraps the command in a context, unless the context is empty.
     package func with(_ context: Context) -> Self { context == Context() ? self : .withContext(self, context) }
 
-    /// The command without its context, and the context.
+    /// Splits the command into the unwrapped command and its context.
     package var parts: (command: Self, context: Context) {
         guard case .withContext(let command, let context) = self else { return (self, Context()) }
         return (command, context)
     }
 
-    /// The command with its cause, if it can change the acting primary, and if `version` can record that.
+    /// Attaches the cause, if the command can change the acting primary and `version` supports recording it.
     package func caused(by cause: LeadCause?, version: UInt32) -> Self {
         switch self {
         case .demoteAndPromote, .replacePrimary, .switchover, .closing(.finish):
@@ -97,7 +97,9 @@ package enum FailoverCommand: Sendable, Hashable {
         }
     }
 
-    /// The steps of a ``Closing``; all but the first ones name its number.
+    /// The steps of a pending failover or switchover (a ``Closing``).
+    ///
+    /// `handover` and `failover` begin one, and the other steps identify it by its number.
     package enum PendingChangeStep: Sendable, Hashable {
         case handover(to: RegionID, withinMilliseconds: Int64, ifEpoch: UInt64?)
         case failover(of: RegionID, Closing.Kind, ifEpoch: UInt64?)
@@ -117,7 +119,7 @@ package enum FailoverCommand: Sendable, Hashable {
         }
     }
 
-    /// A position of one queue.
+    /// A position, together with the number of the queue that it refers to.
     package struct QueuePlace: Sendable, Hashable {
         package var queue: UInt32
         package var position: UInt64
@@ -128,13 +130,13 @@ package enum FailoverCommand: Sendable, Hashable {
         }
     }
 
-    /// The command of a failover; without a successor, the best secondary leads.
+    /// Builds a failover command; without a successor, the best secondary is promoted.
     package static func failover(of failed: RegionID, to successor: RegionID?, force: Bool, ifEpoch: UInt64?) -> Self {
         successor.map { .replacePrimary(failed, with: $0, force: force, ifEpoch: ifEpoch) }
             ?? .demoteAndPromote(failed, ifEpoch: ifEpoch)
     }
 
-    /// The newest version of the commands' effects that this program knows.
+    /// The newest command version that this build supports.
     package static let versionMax: UInt32 = 6
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     ///
@@ -144,13 +146,13 @@ package enum FailoverCommand: Sendable, Hashable {
     package static let choosingVersion: UInt32 = 3
     /// From this version on, a deployment can use write-ahead replication.
     package static let walVersion: UInt32 = 4
-    /// From this version on, every command can have an epoch condition, and the history has the causes of failovers.
+    /// From this version on, any command can have an epoch precondition, and the history records why failovers occur.
     package static let contextVersion: UInt32 = 5
     /// From this version on, an operator can drop, park and move queued entries.
     package static let removalVersion: UInt32 = 6
 }
 
-/// The outcome of a command: a result, or a refusal that changed nothing.
+/// The outcome of a command: its result, or a rejection that changed nothing.
 package enum FailoverOutcome: Sendable, Hashable {
     case done
     case events([FailoverEvent])
@@ -158,12 +160,15 @@ package enum FailoverOutcome: Sendable, Hashable {
     case appended([AppendReceipt])
     case acknowledged(AcknowledgeReceipt)
     case drained(DrainReceipt)
-    /// The number of entries that were parked or removed, or of dead letters that were settled, and whether these were the last
-    /// ones; or the number of a new closing; or the fence of the write-ahead log.
+    /// A number whose meaning depends on the command.
+    ///
+    /// It is the number of entries that were parked or removed, or of dead letters that were retried or dropped, and
+    /// `isLast` says whether none are left to process. It can also be the number of a new pending failover or
+    /// switchover, or the fence of the write-ahead log.
     case count(UInt64, isLast: Bool)
     case refused(HoldfastError)
 
-    /// The events of a change of the machine.
+    /// The events that the failover state machine emitted.
     package var events: [FailoverEvent] {
         switch self {
         case .events(let events): events
@@ -172,7 +177,7 @@ package enum FailoverOutcome: Sendable, Hashable {
         }
     }
 
-    /// Both regions of a promotion.
+    /// The old and the new primary of a promotion.
     ///
     /// - Throws: `damaged` if the outcome is that of another kind of command.
     package var promotion: Promotion {
@@ -192,7 +197,7 @@ package enum FailoverOutcome: Sendable, Hashable {
         }
     }
 
-    /// The number of dead letters that were settled.
+    /// The number of dead letters that were retried or dropped.
     ///
     /// - Throws: `damaged` if the outcome is that of another kind of command.
     package var settled: StoreTransaction.Settled {
@@ -202,7 +207,7 @@ package enum FailoverOutcome: Sendable, Hashable {
         }
     }
 
-    /// The error for an outcome that is that of another kind of command.
+    /// The error for an outcome that belongs to a different kind of command.
     package static let wrong = HoldfastError(
         code: .damaged,
         message: "The stored outcome of a command belongs to another kind of command."

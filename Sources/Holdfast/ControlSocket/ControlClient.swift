@@ -5,26 +5,28 @@ package import ReplayFormat
 package import ReplayStore
 internal import TextFormats
 
-/// A connection to the service that has a store open; its calls block, and only one may run at a time.
+/// A blocking client for the control socket of the service that has a store open.
+///
+/// Only one call may run at a time.
 package final class ControlClient: Sendable {
     private let socket: UnixSocket
-    /// Whether the service is a replica, whose files can be behind.
+    /// Whether the service is a replica, whose files can lag behind the replicated log.
     package let isReplica: Bool
-    /// The service's time minus this machine's boot clock, in milliseconds.
+    /// The clock offset: the service's time minus this machine's boot clock, in milliseconds.
     private let zero: Lock<Timestamp>
 
-    /// Whether a process listens in `directory`.
+    /// Whether a process is listening on the control socket in `directory`.
     package static func isListening(in directory: String) -> Bool {
         (try? UnixSocket(connectingTo: directory + "/" + DataFile.socketName)) != nil
     }
 
     /// Connects to the socket in `directory`; nil if no process listens there.
     ///
-    /// `store`: Returns the store that the service must have open.
-    /// `milliseconds`: How long the service may take to answer.
+    /// `store`: Returns the ID of the store that the service is expected to have open.
+    /// `milliseconds`: How long the service may take to respond.
     /// `isOperator`: Whether to use one of the connections that are reserved for operators if all others are busy.
     ///
-    /// - Throws: `closed` or `overloaded` if another attempt can succeed, and `inUse` if the service does not answer.
+    /// - Throws: `closed` or `overloaded` if a retry may succeed, and `inUse` if the service does not respond.
     package convenience init?(
         in directory: String,
         within milliseconds: Int64,
@@ -35,7 +37,7 @@ package final class ControlClient: Sendable {
         do throws(HoldfastError) {
             greeting = try Self.greet(directory, within: milliseconds, usesReserve: false, store)
         } catch {
-            // The first attempt is a plain one, because earlier releases refuse the member "operator".
+            // Try without the field "operator" first, because earlier releases reject it.
             guard error.code == .overloaded, isOperator,
                 let reserved = try? Self.greet(directory, within: milliseconds, usesReserve: true, store)
             else { throw error }
@@ -53,7 +55,7 @@ package final class ControlClient: Sendable {
         zero = Lock(now.advanced(by: -System.elapsedMilliseconds))
     }
 
-    /// Connects and sends `hello`; returns the connection and the answer, or nil if no process listens.
+    /// Connects and sends `hello`; returns the socket and the response, or nil if no process is listening.
     private static func greet(
         _ directory: String,
         within milliseconds: Int64,
@@ -83,14 +85,15 @@ package final class ControlClient: Sendable {
         return (socket, answer)
     }
 
-    /// The service's time.
+    /// The service's current time, estimated from the last response that included it.
     package var now: Timestamp { zero.withLock { $0 }.advanced(by: System.elapsedMilliseconds) }
 
-    /// Sends a request, and returns its answer; waits at most `milliseconds` for that, or without an end.
+    /// Sends a request and returns its response; a negative `milliseconds` means no timeout.
     ///
-    /// `tell`: Gets the messages of the kind `progress` that come before the answer.
+    /// `tell`: Receives the `progress` messages that precede the response.
     ///
-    /// - Throws: The service's error; `closed` if it has not got the request, and `outcomeUnknown` if it has not answered.
+    /// - Throws: The service's error; `closed` if the request did not reach it; `outcomeUnknown` if the request was
+    ///   sent but no response arrived.
     package func ask(
         _ request: ControlMessage,
         within milliseconds: Int64 = -1,
@@ -114,10 +117,10 @@ package final class ControlClient: Sendable {
         return answer
     }
 
-    /// Ends the connection, and with it a call that waits on another thread.
+    /// Shuts down the connection, which unblocks a call that is waiting on another thread.
     package func end() { socket.end() }
 
-    /// Returns nil if the whole request was sent, but no whole answer has come.
+    /// Sends a request and reads the response; nil if the request was sent in full but no full response arrived.
     private static func exchange(
         _ request: ControlMessage,
         _ socket: UnixSocket,
@@ -132,7 +135,7 @@ package final class ControlClient: Sendable {
             sent += count
             if sent < bytes.count { _ = socket.wait(until: .writable, milliseconds: -1) }
         }
-        // If the service has ended the connection, it may have said why.
+        // Read even after a failed send: the service may have sent an error before it closed the connection.
         var buffer = MessageBuffer()
         while socket.wait(until: .readable, milliseconds: milliseconds) {
             guard let more = socket.receive(atMost: buffer.wanted) else { continue }

@@ -2,11 +2,13 @@ internal import Platform
 internal import ReplayStore
 internal import TextFormats
 
-/// One client of a ``ControlServer``.
+/// The server side of one client connection to a ``ControlServer``.
 final class ControlConnection: Sendable {
-    /// The largest request that is decoded on the server's thread, and that needs no share of the memory for requests.
+    /// The size limit of a small request, which does not count against the shared memory budget for requests.
+    ///
+    /// Small appends are also decoded directly on the server's thread.
     static let smallBytes = 64 << 10
-    /// How long a client may stall within a request or an answer, in milliseconds.
+    /// How long a client may stall while it sends a request or reads a response, in milliseconds.
     private static let stallMilliseconds: UInt64 = 10_000
 
     private let socket: UnixSocket
@@ -19,10 +21,10 @@ final class ControlConnection: Sendable {
         (self.socket, self.session, self.clients, self.loop) = (socket, session, clients, loop)
     }
 
-    /// Since when the server waits for this client; nil if it does not, or if the client reads batches.
+    /// When the server began to wait for this client; nil if it is not waiting, or if the client has claimed a queue.
     var silentSince: Int64? { session.hasLoans ? nil : state.withLock { $0.waitsSince } }
 
-    /// Ends the connection after the request that is being executed.
+    /// Closes the connection once the current request has finished.
     func dismiss() {
         state.withLock { $0.isDismissed = true }
         socket.endInput()
@@ -30,12 +32,12 @@ final class ControlConnection: Sendable {
 
     private var isDismissed: Bool { state.withLock { $0.isDismissed } }
 
-    /// Whether the connection is beyond the usual limit, so that it is served only if its `hello` is an operator's.
+    /// Whether the connection uses a reserved slot, and is served only if its `hello` identifies an operator.
     var isInReserve: Bool { state.withLock { $0.isInReserve } }
 
     func putInReserve() { state.withLock { $0.isInReserve = true } }
 
-    /// Tells a client that there is no room for it.
+    /// Rejects a client because the connection limit is reached.
     func refuse() { end(Self.noRoom) }
 
     private static let noRoom = HoldfastError(
@@ -43,7 +45,7 @@ final class ControlConnection: Sendable {
         message: "The service has \(ControlServer.Clients.connectionsMax) busy connections. Try again later."
     )
 
-    /// Answers requests until the client or the server ends the connection.
+    /// Serves requests until the client or the server closes the connection.
     func serve() async {
         defer { clients.remove(self) }
         var (buffer, isGreeted) = (MessageBuffer(), false)
@@ -59,23 +61,24 @@ final class ControlConnection: Sendable {
         }
     }
 
-    /// Sends an error in place of the next answer: the client then knows that its request was not executed.
+    /// Sends an error instead of the next response, so the client knows that its request was not executed.
     private func end(_ error: HoldfastError) { _ = socket.send(ControlMessage(error).encoded(), from: 0) }
 
-    /// Sends a short message without waiting; a client that has not read the earlier ones loses its connection.
+    /// Sends a short message without blocking, and disconnects a client whose socket buffer is full.
     private func tell(_ message: ControlMessage) {
         let bytes = message.encoded()
         if socket.send(bytes, from: 0) != bytes.count { socket.end() }
     }
 
-    /// The next request; nil if the client has ended the connection.
+    /// Reads the next request; nil if the client has closed the connection.
     ///
-    /// `counted`: The bytes that this request has taken of the memory for requests.
+    /// `counted`: The bytes that this request has charged to the shared memory budget.
     private func receive(_ buffer: inout MessageBuffer, _ counted: inout Int) async throws(HoldfastError)
         -> ArraySlice<UInt8>?
     {
         while true {
-            // Wait even if the next request has arrived, so that other clients have their turn.
+            // Yield to the event loop even if the next request is already buffered, so that no client starves the
+            // others.
             let whole = try buffer.take()
             let isReady = await wait(
                 until: whole == nil ? .readable : .writable,
@@ -108,7 +111,7 @@ final class ControlConnection: Sendable {
         guard readiness == .writable else {
             return await loop.wait(for: socket, until: readiness, milliseconds: canStall ? Self.stallMilliseconds : nil)
         }
-        // A dismissal does not end this wait, so look for one now and then.
+        // `dismiss()` does not interrupt a wait for writability, so poll for it.
         for _ in 0..<Self.stallMilliseconds / 250 {
             if await loop.wait(for: socket, until: .writable, milliseconds: 250) { return true }
             if isDismissed { break }
@@ -116,12 +119,12 @@ final class ControlConnection: Sendable {
         return false
     }
 
-    /// Executes a request, and returns the bytes of its answer.
+    /// Executes a request, and returns the encoded response.
     private func answer(_ bytes: ArraySlice<UInt8>, _ isGreeted: inout Bool) async -> [UInt8] {
         if isGreeted, bytes.count <= Self.smallBytes, bytes.starts(with: "append ".utf8) {
             return await execute(bytes, isGreeted: true).bytes
         }
-        // Anything else can take long, and the other clients need this thread.
+        // Any other request can be slow, so run it off the server's thread, which all connections share.
         let answer = await withTaskExecutorPreference(globalConcurrentExecutor) { [isGreeted] in
             await self.execute(bytes, isGreeted: isGreeted)
         }
@@ -138,12 +141,12 @@ final class ControlConnection: Sendable {
             if !isGreeted, isInReserve, (try? request.members.optional("operator")) != true { throw Self.noRoom }
             return (try await session.answer(request, tell: { self.tell($0) }).encoded(), true)
         } catch {
-            // Only the end of the server cancels a request.
+            // A request is cancelled only when the server shuts down.
             return (ControlMessage(error.code == .cancelled ? .serviceEnds : error).encoded(), false)
         }
     }
 
-    /// Sends an answer; false if the client has gone, or does not read it.
+    /// Sends a response; false if the client has disconnected or stopped reading.
     private func send(_ bytes: [UInt8]) async -> Bool {
         var sent = 0
         while let count = socket.send(bytes, from: sent) {

@@ -2,7 +2,7 @@ internal import Logging
 internal import Platform
 internal import ReplayStore
 
-/// The listening socket of a ``ControlServer``, and its name in the store's directory.
+/// The listening socket of a ``ControlServer``, and its socket file in the store's directory.
 final class ControlListener: Sendable {
     private typealias Bound = (socket: UnixSocket, identity: FileIdentity)
 
@@ -10,7 +10,7 @@ final class ControlListener: Sendable {
     private let directory: FileIdentity
     private let logger: Logger
     private let process = System.processID
-    /// Nil after ``remove()``, so that the descriptor is closed with the server's thread.
+    /// Nil after ``remove()``, so that the descriptor is closed when the server's thread releases it.
     private let bound: Lock<Bound?>
 
     /// Listens in `directory`; the socket gets the owner and the permissions of the file `data`.
@@ -18,7 +18,7 @@ final class ControlListener: Sendable {
         path = FileSystem.realPath(directory) + "/" + DataFile.socketName
         self.directory = try FileSystem.identity(of: directory)
         self.logger = logger
-        // A killed process has left its socket.
+        // Remove the stale socket file of a process that was killed.
         if FileSystem.isSocket(path) { try FileSystem.remove(path) }
         bound = Lock(try Self.bind(path, beside: data))
     }
@@ -32,16 +32,16 @@ final class ControlListener: Sendable {
     /// The current socket; nil after ``remove()``.
     var socket: UnixSocket? { bound.withLock { $0?.socket } }
 
-    /// Whether somebody has deleted the socket's name.
+    /// Whether the socket file has been deleted.
     ///
     /// A directory that was moved or replaced does not count: its old path can belong to another store.
     var isMissing: Bool { !FileSystem.exists(path) && !FileSystem.hasLeft(FileSystem.parent(of: path), directory) }
 
-    /// Creates the socket again; after an error, the next call tries again.
+    /// Recreates the socket; if that fails, the next call retries.
     func restore(for store: ReplayStore) {
         let data = store.path + "/" + DataFile.name
         bound.withLock { bound in
-            // Without the data file, the whole directory is being deleted.
+            // If the data file is gone too, the whole directory is being deleted, so do not recreate the socket.
             guard bound != nil, FileSystem.exists(data), let new = try? Self.bind(path, beside: data) else { return }
             bound = new
             logger.warning(
@@ -51,7 +51,7 @@ final class ControlListener: Sendable {
         }
     }
 
-    /// Deletes the socket's name, and returns the socket; nil if that was done before.
+    /// Unlinks the socket file and returns the socket; nil if it was already removed.
     func remove() -> UnixSocket? {
         // In the child of a fork, the socket belongs to the parent.
         guard process == System.processID, let last = bound.withLock({ $0.take() }) else { return nil }

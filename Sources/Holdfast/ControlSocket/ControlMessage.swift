@@ -3,15 +3,15 @@ package import ReplayFormat
 package import ReplayStore
 package import TextFormats
 
-/// A request on the control socket, or its answer; the article "The control socket" describes the bytes.
+/// A request or response on the control socket; `Documentation/ControlSocket.md` specifies the wire format.
 package struct ControlMessage: Sendable {
-    /// The lines behind the first one.
+    /// The message body: the lines after the first one.
     package enum Content: Sendable {
         case none
         case writes([OutstandingWrite])
-        /// Writes that the store is to number.
+        /// Writes without an identity, to which the store assigns sequence numbers.
         case new([NewWrite])
-        /// The entries of a batch, whose region is a member.
+        /// The entries of a batch; the field "region" names their region.
         case entries(QueueEntries)
     }
 
@@ -19,19 +19,19 @@ package struct ControlMessage: Sendable {
     package var members: JSONFields
     package var content = Content.none
 
-    /// The newest version of the protocol that this program knows.
+    /// The newest protocol version that this build supports.
     package static let version: UInt32 = 1
-    /// The most bytes of a message: the largest append in base64, and the names of its fields.
+    /// The maximum size of a message, which allows for the largest append in base64 with its field names.
     static let bytesMax = 128 << 20
 
     package init(_ kind: String, _ members: JSONFields = [:], _ content: Content = .none) {
         (self.kind, self.members, self.content) = (kind, members, content)
     }
 
-    /// The answer to a request that has failed.
+    /// Creates the response to a failed request.
     package init(_ error: HoldfastError) { self.init("error", error.allMembers) }
 
-    /// The message with its length in front.
+    /// Encodes the message with its length prefix.
     package func encoded() -> [UInt8] {
         var bytes: [UInt8] = [0, 0, 0, 0] + kind.utf8 + [UInt8(ascii: " ")]
         func add(_ line: JSON) {
@@ -55,7 +55,7 @@ package struct ControlMessage: Sendable {
     private static let newline = UInt8(ascii: "\n")
     private static let kindBytesMax = 32
 
-    /// Decodes the bytes behind the length.
+    /// Decodes a message without its length prefix.
     package init(decoding bytes: ArraySlice<UInt8>) throws(HoldfastError) {
         var rest = bytes
         func line() -> ArraySlice<UInt8> {
@@ -102,21 +102,21 @@ package struct ControlMessage: Sendable {
         content = kind == "ok" ? .entries(QueueEntries(entries)) : new.isEmpty ? .writes(known) : .new(new)
     }
 
-    /// Reads members; a missing or invalid one makes the message malformed.
+    /// Reads fields of the message, and reports a missing or invalid one as `malformedRequest`.
     package func read<Value>(_ body: (JSONFields) throws(JSONError) -> Value) throws(HoldfastError) -> Value {
         do throws(JSONError) { return try body(members) } catch { throw .malformed(error.description) }
     }
 }
 
-/// Collects the bytes of a connection, until they are a whole message.
+/// Reassembles length-prefixed messages from the byte stream of a connection.
 ///
-/// It takes memory only for bytes that have arrived, whatever length they announce.
+/// It allocates only for bytes that have arrived, so a large length prefix alone cannot exhaust memory.
 struct MessageBuffer {
     private var bytes: [UInt8] = []
 
     var count: Int { bytes.count }
 
-    /// The length of the first message, with its own four bytes; nil until they have arrived.
+    /// The length of the first message, including its four-byte prefix; nil until the prefix has arrived.
     private var length: Int? { bytes.count < 4 ? nil : bytes[..<4].reduce(0) { $0 << 8 | Int($1) } + 4 }
 
     /// How many bytes to ask the socket for.
@@ -124,7 +124,7 @@ struct MessageBuffer {
 
     mutating func add(_ more: [UInt8]) { if bytes.isEmpty { bytes = more } else { bytes += more } }
 
-    /// Removes the first message, and returns it without its length; nil until all of it has arrived.
+    /// Removes the first message, and returns it without its prefix; nil until all of it has arrived.
     mutating func take() throws(HoldfastError) -> ArraySlice<UInt8>? {
         guard let length else { return nil }
         guard length - 4 <= ControlMessage.bytesMax else {

@@ -2,25 +2,25 @@ package import Logging
 internal import Platform
 internal import ReplayStore
 
-/// Answers the clients of a control socket, on one thread of its own.
+/// Serves the clients of a control socket from an event loop on a dedicated thread.
 ///
-/// A client that stalls or sends garbage delays no other one: nothing waits for it but its own task.
+/// Each connection has its own task, so a client that stalls or sends garbage does not delay the others.
 package final class ControlServer: Sendable {
-    /// The connections, and the memory of their requests.
+    /// Admission control: the open connections, and the memory that their requests use.
     final class Clients: Sendable {
         static let connectionsMax = 64
-        /// The further connections that only operators get, so that busy clients cannot lock the tool out.
+        /// Extra connections reserved for operators, so that busy clients cannot lock out the command-line tool.
         static let operatorsMax = 8
-        /// The most bytes of all requests that are larger than ``ControlConnection/smallBytes``.
+        /// The shared memory budget for all requests that are larger than ``ControlConnection/smallBytes``.
         static let bytesMax = 2 * ControlMessage.bytesMax
-        /// How long a client must have been silent before a new one can take its place, in milliseconds.
+        /// How long a connection must be idle before it can be evicted for a new one, in milliseconds.
         private static let silentMilliseconds: Int64 = 250
 
         private let state = Lock<(all: [ControlConnection], bytes: Int, isEnding: Bool)>(([], 0, false))
 
         var isEnding: Bool { state.withLock { $0.isEnding } }
 
-        /// Adds a connection, if necessary in place of the one that has been silent longest; false if there is no room.
+        /// Adds a connection, and evicts the longest-idle one if necessary; false if no slot is free.
         func admit(_ connection: ControlConnection) -> Bool {
             state.withLock { state in
                 if state.all.count >= Self.connectionsMax {
@@ -41,7 +41,7 @@ package final class ControlServer: Sendable {
 
         func remove(_ connection: ControlConnection) { state.withLock { $0.all.removeAll { $0 === connection } } }
 
-        /// Counts more or fewer bytes of requests; false if they are too many now.
+        /// Adjusts the memory in use by a positive or negative amount; false if the budget is now exceeded.
         func count(bytes: Int) -> Bool {
             state.withLock { state in
                 state.bytes += bytes
@@ -49,7 +49,7 @@ package final class ControlServer: Sendable {
             }
         }
 
-        /// Ends each connection after the request that it is executing.
+        /// Closes each connection once its current request has finished.
         func end() {
             state.withLock { state in
                 state.isEnding = true
@@ -58,7 +58,7 @@ package final class ControlServer: Sendable {
         }
     }
 
-    /// The file descriptors that clients leave to the rest of the process.
+    /// The number of file descriptors that are kept free for the rest of the process.
     private static let descriptorsReserved = 16
 
     private let listener: ControlListener
@@ -98,13 +98,13 @@ package final class ControlServer: Sendable {
 
     deinit { stop() }
 
-    /// Removes the socket, and returns when every request that has begun is answered.
+    /// Removes the socket, and waits until every request in progress has received its response.
     package func close() async {
         stop()
         if process == System.processID { await task.value }
     }
 
-    /// Removes the socket, and lets the connections end.
+    /// Removes the socket and begins to close the connections, without waiting for them.
     func stop() {
         guard let socket = listener.remove() else { return }
         clients.end()
@@ -125,7 +125,7 @@ package final class ControlServer: Sendable {
                     continue
                 }
                 guard FileDescriptors.hasSpare(reserving: descriptorsReserved) else {
-                    // The client waits until another one has left.
+                    // Leave the client in the listen backlog until a descriptor is free.
                     try? await Task.sleep(for: .milliseconds(100))
                     continue
                 }
@@ -139,7 +139,7 @@ package final class ControlServer: Sendable {
                     }
                     group.addTask { await connection.serve() }
                 } catch {
-                    // The system has no free descriptor or memory. The client waits until it has.
+                    // The system is out of descriptors or memory. The client stays in the listen backlog.
                     try? await Task.sleep(for: .milliseconds(100))
                 }
             }

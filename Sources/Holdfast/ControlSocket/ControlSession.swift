@@ -6,33 +6,34 @@ internal import TextFormats
 
 /// Executes the requests of one client, one at a time.
 ///
-/// A service has a session for each connection to its socket. The tool has one for a store that it has opened itself, so a
-/// verb does the same in both cases.
+/// A service has one session for each connection to its socket. The command-line tool also uses a session when it opens
+/// a store itself, so a subcommand behaves the same in both cases.
 package final class ControlSession: Sendable {
     /// The longest wait that a request can ask for, in milliseconds.
     private static let waitMax: UInt32 = 60_000
 
     /// The store; nil once its controller is released.
     private let target: @Sendable () -> (any ControlTarget)?
-    /// The client, for the log and the history.
+    /// A description of the client, for the log and the history.
     private let caller: String
     /// Whether the client has named the store in its `hello`, as every release of the tool does.
     ///
-    /// The tool checks a retry of dead letters itself, and earlier releases cannot say that the user has forced one.
+    /// The tool runs the safety check for a dead-letter retry itself, and its earlier releases do not send "force". For
+    /// such a client, a retry without that field is therefore not checked again here.
     private let checksRetries = Lock(false)
-    /// The queues whose batches this client reads.
+    /// The queues that this client has claimed in order to read batches.
     private let loans = Lock<[RegionID: ConsumerClaim]>([:])
 
     package init(by caller: String, _ target: @escaping @Sendable () -> (any ControlTarget)?) {
         (self.caller, self.target) = (caller, target)
     }
 
-    /// Whether the client reads batches, so that it loses more than a connection if this session ends.
+    /// Whether the client has claimed a queue; evicting its connection would also release that claim.
     var hasLoans: Bool { loans.withLock { !$0.isEmpty } }
 
-    /// Executes a request, and returns its answer.
+    /// Executes a request, and returns its response.
     ///
-    /// `tell`: Gets the messages of the kind `progress` that the request asks for.
+    /// `tell`: Receives the `progress` messages, if the request asks for them.
     package func answer(_ request: ControlMessage, tell: @escaping @Sendable (ControlMessage) -> Void)
         async throws(HoldfastError) -> ControlMessage
     {
@@ -69,7 +70,7 @@ package final class ControlSession: Sendable {
                 (try FailoverCommand(request.kind, members), try members.optional("rowBytes", [UInt32].self) ?? [])
             }
             let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
-            // These commands have the epoch as a field, which replicas check atomically in every version.
+            // These commands carry the epoch themselves, so replicas check it atomically in every command version.
             let context =
                 ["ack", "readmit"].contains(request.kind) ? FailoverCommand.Context() : try Self.context(request)
             return ControlMessage("ok", try await target.perform(command, if: context, adding: puts).members)
@@ -211,7 +212,7 @@ package final class ControlSession: Sendable {
         return .appended(try await target.append(known, new: new, to: regions, epoch, wait))
     }
 
-    /// The entries at the head of a queue, which this client has to itself from now on.
+    /// Claims a queue for the rest of this session, and returns a batch of its entries.
     private func batch(_ request: ControlMessage, _ target: any ControlTarget) async throws(HoldfastError)
         -> ControlMessage
     {
@@ -219,7 +220,8 @@ package final class ControlSession: Sendable {
             (
                 try members.required("region", RegionID.self), try members.optional("from", UInt64.self),
                 min(Int(try members.optional("entries", UInt32.self) ?? 256), StoreLimits.callEntriesMax),
-                // Even as control characters in keys, these bytes fit into a message.
+                // This many bytes fit into a message even in the worst case of JSON escaping: keys of control
+                // characters.
                 min(Int(try members.optional("bytes", UInt32.self) ?? 1 << 20), 16 << 20),
                 try Self.wait(members), try members.optional("interrupt") ?? false
             )
@@ -248,7 +250,7 @@ package final class ControlSession: Sendable {
 }
 
 extension ReplayStore.Head {
-    /// Reads the answer to `batch`.
+    /// Decodes the response to `batch`.
     package init(_ answer: ControlMessage) throws(HoldfastError) {
         let (sent, epoch) = try answer.read { (members) throws(JSONError) in
             (try SentBatch(try members.required("batch")), try members.required("epoch", UInt64.self))
@@ -260,7 +262,7 @@ extension ReplayStore.Head {
 }
 
 extension Health {
-    /// The answer to `health`, with what the replays of this process know.
+    /// The response to `health`, including the status of the replays in this process.
     fileprivate func members(_ board: ConsumerRegistry) -> JSONFields {
         let rows = regions.map { region -> JSONFields in
             let replay = board.status(of: region.region)
@@ -281,7 +283,7 @@ extension Health {
 }
 
 extension HoldfastError {
-    /// The error for a request that a service has not begun, because it closes the connection.
+    /// The error for a request that was not started because the service is closing the connection.
     static let serviceEnds = Self(
         code: .closed,
         message: "The service has closed this connection. Nothing was changed. Connect again, and repeat the request."

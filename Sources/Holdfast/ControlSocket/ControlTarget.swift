@@ -2,26 +2,27 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// A controller as a ``ControlSession`` and a ``LeadChange`` use it: a standalone one, or that of a replica.
+/// The interface through which ``ControlSession`` and ``LeadChange`` use a local or replicated controller.
 package protocol ControlTarget: StoreQueues {
-    /// Whether a replicated log decides the changes.
+    /// Whether changes go through a replicated log.
     var isReplica: Bool { get }
-    /// The failover machine as this process knows it, after a commit; nil before a log has a deployment.
+    /// The last committed failover state known to this process; nil until a replicated log has a deployment.
     var machine: FailoverMachine? { get }
     var leases: LeaseTracker { get }
-    /// The version of the commands in use; a replicated log keeps an older one until its upgrade is complete.
+    /// The command version in use; a replicated log keeps an older one until its upgrade is complete.
     var commandVersion: UInt32 { get }
 
-    /// The machine with every change that was durable before this call, and with no other one.
+    /// Reads the failover state linearisably: it includes every change completed before this call, and only durable
+    /// ones.
     func newest() async throws(HoldfastError) -> FailoverMachine
 
-    /// Whether a replay empties the queue of a region, so that a handover can wait for it.
+    /// Whether a replay is delivering the region's queue, so that a switchover can wait for it to empty.
     func isSent(_ region: RegionID) -> Bool
 
-    /// Executes a command that can change the lead; `caller` is its source, for the log.
+    /// Executes a command that can change the primary; `caller` names the requester, for the log.
     func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome
 
-    /// Ends a closing that nobody drives; after an error, the next call tries again.
+    /// Completes or aborts a change of primary whose initiator has gone away; after an error, the next call retries.
     func endOverdueClosing() async
 
     /// Appends writes with an identity, or `new` ones without.
@@ -33,7 +34,7 @@ package protocol ControlTarget: StoreQueues {
         _ waitMilliseconds: Int64
     ) async throws(HoldfastError) -> [AppendReceipt]
 
-    /// Does all that the controller's call for a command does, which can take several commands.
+    /// Performs a command as the controller's corresponding method would, which can take several transactions.
     ///
     /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
     func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError)
@@ -43,14 +44,15 @@ package protocol ControlTarget: StoreQueues {
 
     func acceptClock() async throws(HoldfastError)
 
-    /// Returns when other processes find every acknowledged change in the store's files.
+    /// Waits until every acknowledged change is visible to other processes that read the store's files.
     func updateFiles() async throws(HoldfastError)
 }
 
 extension ControlTarget {
-    /// Performs a command if the conditions hold.
+    /// Performs a command if the preconditions hold.
     ///
-    /// They are checked in the command's transaction, except on replicas whose upgrade is not complete.
+    /// They are checked atomically in the command's transaction. Replicas whose command version is too old for that
+    /// check them in a separate read beforehand.
     @discardableResult
     package func perform(_ command: FailoverCommand, if context: FailoverCommand.Context, adding puts: [Int] = [])
         async throws(HoldfastError) -> FailoverOutcome
@@ -70,7 +72,8 @@ extension LocalQueues: ControlTarget {
     package var commandVersion: UInt32 { FailoverCommand.versionMax }
 
     package func newest() async throws(HoldfastError) -> FailoverMachine {
-        // The transaction fails if another process has taken the store, and its end waits for the disk.
+        // Read in a transaction, because it fails if another process has taken over the store, and returns only once
+        // the state that it read is durable.
         try await store.transact(isShort: true) { [failover = controller.failover] (_) throws(HoldfastError) in
             failover.working
         }
@@ -121,6 +124,6 @@ extension LocalQueues: ControlTarget {
 
     package func acceptClock() async throws(HoldfastError) { try await controller.acceptClock() }
 
-    /// Each change is in the journal or in the data file before its call returns.
+    /// Does nothing, because each change is in the journal or in the data file before its call returns.
     package func updateFiles() async throws(HoldfastError) {}
 }

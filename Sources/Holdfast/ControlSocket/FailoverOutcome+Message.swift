@@ -3,10 +3,10 @@ internal import ReplayFormat
 package import ReplayStore
 internal import TextFormats
 
-// The outcomes of commands, and the compound values in requests, as members of control messages.
+// Encodes command outcomes and compound request values as the JSON fields of control messages.
 
 extension FailoverOutcome {
-    /// The members of the answer.
+    /// The fields of the response.
     var members: JSONFields {
         switch self {
         case .done, .drained, .refused: [:]
@@ -26,10 +26,10 @@ extension FailoverOutcome {
         }
     }
 
-    /// Reads the answer to a command or to an append.
+    /// Decodes the response to a command or to an append.
     package init(_ answer: ControlMessage) throws(HoldfastError) {
         self = try answer.read { (members) throws(JSONError) in
-            // A newer service can have events that this version does not know.
+            // Skip unknown events, which a newer service may send.
             let events = try members.optional("events", [JSON].self)?.compactMap(FailoverEvent.init(json:))
             if let receipts: [JSONFields] = try members.optional("receipts") {
                 return .appended(try receipts.map(AppendReceipt.init))

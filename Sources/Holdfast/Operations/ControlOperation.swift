@@ -14,13 +14,13 @@ package enum Role: String, CaseIterable, Comparable, Sendable {
 
 /// A kind of request that a ``ControlSession`` executes: for the tool, on the control socket, or over HTTP.
 package struct ControlOperation: Sendable {
-    /// The least role that may request the operation over HTTP; nil if it needs a lasting connection.
+    /// The minimum role for the operation over HTTP; nil if it needs a persistent connection.
     ///
-    /// On the socket, the permissions of the file decide instead.
+    /// On the control socket, the permissions of the socket file control access instead.
     package let role: Role?
-    /// Any other member is refused, because a misspelled or newer condition must not be ignored.
+    /// The allowed fields; any other is rejected, so that a misspelled or newer precondition is never ignored.
     package let members: [String]
-    /// Decodes the request's command; nil if the session has a function of its own for the request.
+    /// Decodes the request into a command; nil if the session has a dedicated handler instead.
     let command: Decoder?
 
     typealias Decoder = @Sendable (JSONFields) throws(JSONError) -> FailoverCommand
@@ -147,7 +147,7 @@ extension JSONFields {
 }
 
 extension FailoverCommand {
-    /// The command of a request.
+    /// Decodes the command of a request.
     init(_ kind: String, _ members: JSONFields) throws(JSONError) {
         guard let decode = ControlOperation.all[kind]?.command else { throw JSONError("'\(kind)' is not a command") }
         self = try decode(members)
@@ -155,7 +155,7 @@ extension FailoverCommand {
 }
 
 extension ControlMessage {
-    /// The request for a command; nil for one that only the store's own process gives.
+    /// Encodes a command as a request; nil for commands that only the process that owns the store can issue.
     package init?(_ command: FailoverCommand) {
         switch command {
         case .heartbeat(let region): self.init("heartbeat", ["region": region])

@@ -3,7 +3,7 @@ package import ReplayFormat
 package import ReplayStore
 package import TextFormats
 
-/// The changes to a deployment that a request names; everything else keeps its value.
+/// A partial update of a deployment's configuration; fields that the request omits keep their values.
 package struct DeploymentChange: Sendable {
     package static let members = [
         "local", "regions", "tiers", "suspectAfterMs", "historyCapacity", "detectorPauseAfterMs", "automaticFailover",
@@ -16,7 +16,7 @@ package struct DeploymentChange: Sendable {
     private let regionsBefore: [RegionID]?
     /// Whether a region may be removed although it has queued writes.
     private let force: Bool
-    /// The limits for every queue; the outer nil keeps a limit, and the inner one removes it.
+    /// The limits for every queue; `nil` keeps the current limit, and `.some(nil)` removes it.
     private var (entriesMax, bytesMax): (UInt64??, UInt64??)
 
     /// Parses a request; `present` is nil if there is no deployment yet.
@@ -57,7 +57,7 @@ package struct DeploymentChange: Sendable {
         if members.names("leaseMs") { configuration.leaseMilliseconds = try number("leaseMs") }
     }
 
-    /// Adding a present region or removing an absent one changes nothing, so that a request can be repeated.
+    /// Applies "add" and "remove" idempotently: adding an existing region or removing a missing one does nothing.
     private mutating func changeRegions(_ members: BodyFields) throws(JSONError) {
         for region in try members.regions("add") ?? [] where !configuration.regions.contains(region) {
             configuration.regions.append(region)
@@ -65,7 +65,8 @@ package struct DeploymentChange: Sendable {
         guard let removed = try members.regions("remove") else { return }
         configuration.regions.removeAll(where: removed.contains)
         let tiers = configuration.tiers.map { $0.filter { !removed.contains($0) } }.filter { !$0.isEmpty }
-        // Without any tier, every region could be promoted. So the last tier stays, and the change is refused.
+        // An empty tier list would make every region eligible for promotion. In that case keep the old tiers, which
+        // name a removed region, so that validation rejects the change.
         if !tiers.isEmpty { configuration.tiers = tiers }
     }
 

@@ -2,7 +2,7 @@ package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
 
-/// A retry of dead letters that is refused if it would leave the region with old values.
+/// Retries dead letters, after checking that they would not overwrite newer writes with stale values.
 package struct GuardedRetry: Sendable {
     /// What happens to a dead letter whose key has a newer write in the queue.
     package enum Policy: Sendable {
@@ -10,7 +10,7 @@ package struct GuardedRetry: Sendable {
     }
 
     package enum Refusal: Sendable {
-        /// Under `parkKey`, these letters have the keys of selected ones, which would therefore be parked again.
+        /// Under `parkKey`, these unselected letters share keys with selected ones, which would be parked again.
         case partOfKey([DeadLetter])
         /// The letters at these positions, in ascending order, would follow newer writes of their keys.
         case replaced([UInt64])
@@ -21,7 +21,7 @@ package struct GuardedRetry: Sendable {
         case refused(Refusal)
     }
 
-    /// The most letters in a refusal with `partOfKey`.
+    /// The maximum number of dead letters that `partOfKey` lists.
     package static let lettersNamed = 8
 
     private let region: RegionID
@@ -32,7 +32,7 @@ package struct GuardedRetry: Sendable {
         (self.region, self.selection, self.policy) = (region, selection, policy)
     }
 
-    /// Checks the selection in `store`, and then gives its commands to `perform`.
+    /// Checks the selection against `store`, and then executes the resulting commands through `perform`.
     package func run(
         _ store: some StoreReading,
         perform: (FailoverCommand) async throws(HoldfastError) -> FailoverOutcome
@@ -70,7 +70,7 @@ package struct GuardedRetry: Sendable {
 }
 
 extension GuardedRetry.Refusal {
-    /// The error code on every surface.
+    /// The error code, which is the same in the tool, on the socket and over HTTP.
     package var code: String {
         switch self {
         case .partOfKey: "partOfKey"
@@ -85,10 +85,10 @@ extension GuardedRetry.Refusal {
             "Under 'parkKey', all dead letters of a key must be retried together. Position \(letters[0].position) has "
                 + "the same key, but was not selected. Nothing was queued. Add that position, or select with 'key'."
         case .replaced(let positions):
-            "Nothing was queued, because '\(region)' would end with old values: \(positions.count) dead letters, the first "
-                + "at position \(positions[0]), would follow newer writes of the same keys. If a write replaces the whole "
-                + "value of its key, add 'dropReplaced=true'. If every write counts, or the receiver compares times or "
-                + "clocks, add 'force=true'."
+            "Nothing was queued, because '\(region)' would end with old values: \(positions.count) dead letters, the "
+                + "first at position \(positions[0]), would follow newer writes of the same keys. If a write replaces "
+                + "the whole value of its key, add 'dropReplaced=true'. If every write counts, or the receiver "
+                + "compares times or clocks, add 'force=true'."
         }
     }
 }

@@ -2,7 +2,7 @@ package import ReplayFormat
 internal import ReplayStore
 package import TextFormats
 
-// The valid values of a queue's settings, and requests that change some of them.
+// Validation and partial updates of a queue's settings.
 
 extension ReplaySettings {
     package static let names = standard.members("r").all.map(\.0)
@@ -18,7 +18,7 @@ extension ReplaySettings {
         package static let milliseconds: ClosedRange<UInt64> = 1...86_400_000
     }
 
-    /// The settings with the changes that a request names; null removes a limit.
+    /// Applies the fields of a request to these settings; null removes a limit.
     package func changed(by json: JSON) throws(JSONError) -> Self {
         let members = try BodyFields(json, known: Self.names)
         func number(_ name: String, _ range: ClosedRange<UInt64>) throws(JSONError) -> UInt32? {
@@ -52,16 +52,16 @@ extension ReplaySettings {
 extension QueueLimits {
     package static let names = ["entries", "bytes", "ageMs", "overflow", "sharePercent"]
 
-    /// The limits with the changes that a request names; null removes a limit.
+    /// Applies the fields of a request to these limits; null removes a limit.
     package func changed(by json: JSON) throws(JSONError) -> Self {
         _ = try BodyFields(json, known: Self.names)
-        // The first member with a name counts.
+        // The first field with a given name wins, so the request overrides the current values.
         return try Self(JSONFields((JSONFields(json: json)?.all ?? []) + members.all))
     }
 }
 
 extension TotalLimits {
-    /// The limits with the changes that a request names; null removes a limit.
+    /// Applies the fields of a request to these limits; null removes a limit.
     package func changed(by json: JSON) throws(JSONError) -> Self {
         let members = try BodyFields(json, known: ["entries", "bytes"])
         return Self(

@@ -3,7 +3,7 @@ internal import ReplayFormat
 internal import ReplayStore
 internal import TextFormats
 
-// The request `remove`.
+// The JSON encoding of the `remove` request.
 
 extension RemovalStep {
     static let names = ["action", "region", "queue", "positions", "selected", "target", "reason"]

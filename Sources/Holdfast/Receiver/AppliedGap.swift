@@ -12,7 +12,7 @@ public struct AppliedGap: Sendable, Hashable {
 }
 
 extension AppliedTable {
-    /// The gaps in the applied writes of some origins, whose sequences must count from 1 as those of an outbox do.
+    /// Finds the gaps in the applied writes of `origins`, whose sequences must start at 1, as those of an outbox do.
     static func gaps(of origins: [RegionID], query: RegionService.Query) async throws -> [AppliedGap] {
         let rows = try await query(select(origins)).compactMap { try parse($0).row }.sorted { $0.key < $1.key }
         let floors = rows.filter { $0.key.kind == .floor }

@@ -226,7 +226,7 @@ public final class AppliedLedger: Sendable {
 
     // MARK: The queue
 
-    /// Runs `body` with the ledger, after the calls before it.
+    /// Runs `body` on the ledger's serial queue, after all earlier calls.
     private func perform<Value: Sendable>(
         _ body: @escaping @Sendable (inout LedgerCore) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
@@ -242,8 +242,8 @@ public final class AppliedLedger: Sendable {
 
     /// Runs `body` on the queue, and returns its result.
     ///
-    /// The result goes through a lock, because the thread sanitizer does not see that a continuation passes values
-    /// safely.
+    /// The result is passed through a lock, because the thread sanitizer does not recognise that resuming a
+    /// continuation synchronises the two threads.
     private static func run<Value: Sendable>(
         on queue: DispatchQueue,
         _ body: @escaping @Sendable () -> Value

@@ -79,7 +79,7 @@ public enum AppliedTable {
 
     // MARK: Statements
 
-    /// Locks the row without an origin, which holds the highest epoch.
+    /// Locks the sentinel row, which has an empty origin and holds the highest epoch.
     ///
     /// Each call updates that row first, so only one transaction at a time reads and changes the other rows.
     private static let lock = upsert(epochRow(0), last: "holdfast_applied.last")
@@ -94,7 +94,7 @@ public enum AppliedTable {
     }
 
     static func select(_ origins: [RegionID]) -> String {
-        // The name of a region has no characters that need an escape.
+        // Region names contain no characters that need escaping in SQL.
         let origins = Set(origins).sorted().map { ", '\($0)'" }.joined()
         return """
             SELECT origin || ' ' || kind || ' ' || incarnation || ' ' || first || ' ' || last FROM holdfast_applied
@@ -116,7 +116,7 @@ public enum AppliedTable {
         )
     }
 
-    /// The decision about a batch.
+    /// The plan for a batch: which writes are new, and how to record them.
     private struct Step {
         var new: [OutstandingWrite]
         /// The statements that mark the new writes.
@@ -145,14 +145,14 @@ public enum AppliedTable {
             statements = deletions + valueLists(stored).map { AppliedTable.upsert($0) }
         }
 
-        /// The columns of a key; databases have only signed numbers.
+        /// The SQL values of a key; the numbers are stored as signed bit patterns.
         private static func columns(_ key: AppliedRow.Key) -> String {
             "'\(key.origin)', \(key.kind.rawValue), \(Int64(bitPattern: key.incarnation)), \(Int64(bitPattern: key.first))"
         }
     }
 }
 
-/// Joins rows to lists for `VALUES`; each has at most 500 rows, so that its statement stays short.
+/// Joins rows into `VALUES` lists of at most 500 rows each, to keep the statements short.
 func valueLists(_ rows: [String]) -> [String] {
     let rowsMax = 500
     return stride(from: 0, to: rows.count, by: rowsMax).map { rows[$0...].prefix(rowsMax).joined(separator: ", ") }

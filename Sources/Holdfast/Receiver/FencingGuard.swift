@@ -12,7 +12,7 @@ public import ReplayStore
 /// The guard has its own directory, which only one process can open at a time. A receiver with an ``AppliedLedger``
 /// needs no guard: ``AppliedLedger/admit(_:)`` does the same.
 public final class FencingGuard: Sendable {
-    /// A guard is a ledger in which no write is marked.
+    /// A guard is a ledger that records no writes, only the epoch.
     private let ledger: AppliedLedger
     /// Much more than the two stored rows need.
     private static let mapSizeBytes = 16 << 20

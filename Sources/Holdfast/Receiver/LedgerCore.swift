@@ -7,7 +7,7 @@ internal import ReplayStore
 
 /// An open ledger: its file, and its state in memory as of the last commit.
 ///
-/// This is a value: a transaction changes a copy, which replaces the original after the commit.
+/// This is a value type: a transaction changes a copy, which replaces the original only after the commit.
 struct LedgerCore: Sendable {
     static let dataName = "ledger.mdb"
 
@@ -15,14 +15,14 @@ struct LedgerCore: Sendable {
     let file: File
     let pageSize: Int
     let tables: LedgerTables
-    /// The applied identities of the origins that were used since the ledger was opened.
+    /// A cache of the applied identities, loaded per origin on first use.
     private var applied: AppliedSet
     private(set) var epoch: FencingEpoch
-    /// The number of the last transaction, which this state belongs to.
+    /// The ID of the LMDB transaction that this state reflects.
     private var lastTransaction: UInt64
-    /// The error of every later call; nil while the ledger works.
+    /// The error that all later calls throw once the ledger is poisoned; nil while it works.
     private(set) var poison: HoldfastError?
-    /// The places of the files at the opening, to notice when they are moved or replaced.
+    /// The identities of the files when they were opened, to detect that they were moved or replaced.
     private let place: OpenFiles
     private let limits: AppliedSet.Limits
 
@@ -47,7 +47,7 @@ struct LedgerCore: Sendable {
 
     // MARK: Transactions
 
-    /// Runs `body` with the new writes, and stores its changes and the marks in one transaction.
+    /// Runs `body` with the new writes, and commits its changes and their identities in one transaction.
     mutating func apply<Value>(
         _ writes: [OutstandingWrite],
         epoch sender: UInt64?,
@@ -82,10 +82,10 @@ struct LedgerCore: Sendable {
 
     /// The new writes in their order; of repeated ones, only the first.
     mutating func filter(_ writes: [OutstandingWrite]) throws(HoldfastError) -> [OutstandingWrite] {
-        // The caller applies the new writes next, so the ledger must still be in its place.
+        // The caller is about to apply the new writes, so check that the ledger has not been moved or replaced.
         if let gone = place.gone { throw gone }
         try load(writes, try beginRead())
-        // Mark them only in a copy, which is discarded; the rows that were read stay in memory.
+        // Insert into a throwaway copy; the rows that were just loaded stay cached in `self`.
         var copy = self
         return try copy.insert(writes)
     }
@@ -96,7 +96,7 @@ struct LedgerCore: Sendable {
         return lmdb
     }
 
-    /// Throws if another process has changed the file: the identities in memory are outdated then.
+    /// Poisons the ledger and throws if another process has committed to the file, which makes the cache stale.
     private mutating func checkAlone(last: UInt64) throws(HoldfastError) {
         guard last != lastTransaction else { return }
         let foreign = place.foreignWriter
@@ -130,7 +130,7 @@ struct LedgerCore: Sendable {
         var missing = wanted.subtracting(applied.origins ?? [])
         if missing.isEmpty { return }
         if missing.count + (applied.origins?.count ?? 0) > limits.origins {
-            // Every row is on the disk, so drop those in memory and read the needed ones again.
+            // The cache is full. Every row is on disk, so evict them all and reload those that are needed.
             applied = AppliedSet(origins: [], limits: limits)
             missing = wanted
         }
@@ -196,7 +196,7 @@ struct LedgerCore: Sendable {
             lastTransaction = try environment.information().lastTransaction
         } catch {
             var mapped = HoldfastError(error)
-            // If the last transaction is still the same, LMDB wrote no meta page, so nothing of this transaction is
+            // If the last transaction ID is unchanged, LMDB wrote no meta page, so nothing of this transaction is
             // stored.
             let isUnwritten = (try? environment.information().lastTransaction) == last
             if isUnwritten, isOutOfSpace(error), !environment.isPanicked {
@@ -221,7 +221,7 @@ struct LedgerCore: Sendable {
         return error.status == EIO && free < UInt64(Self.aheadBytes)
     }
 
-    /// Extends the file to the largest size that a transaction can need, without using disk space.
+    /// Extends the file to the largest size that a transaction can need, as a sparse file.
     ///
     /// LMDB does not write pages that a transaction has allocated and freed again. So the file could end before its
     /// last page, which would look like a truncated file.

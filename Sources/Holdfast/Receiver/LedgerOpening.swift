@@ -6,7 +6,7 @@ internal import Platform
 internal import ReplayFormat
 internal import ReplayStore
 
-/// A ledger that is open, with the lock on its directory.
+/// An open ledger, together with the lock on its directory.
 struct OpenLedger: Sendable {
     var core: LedgerCore
     let directory: StoreDirectory

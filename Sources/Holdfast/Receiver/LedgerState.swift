@@ -62,7 +62,7 @@ public struct LedgerState: ~Copyable {
     ) throws(HoldfastError) {
         let start = Array(key.prefix(Self.keySizeMax))
         try lmdb.scan(table, from: start) { (found, value) throws(HoldfastError) in
-            // A start key that is too long was cut, so the first keys found can lie before it.
+            // An overlong start key was truncated, so the first keys found can sort before it.
             if found.lexicographicallyPrecedes(key) { return true }
             return try body(found, try Self.open(found, value))
         }
@@ -129,7 +129,7 @@ public struct LedgerState: ~Copyable {
     @discardableResult
     public mutating func remove(_ key: String) throws(HoldfastError) -> Bool { try remove(Array(key.utf8)) }
 
-    /// Stores a sealed value in any table of the ledger.
+    /// Stores a value that already has its checksum, in any table of the ledger.
     mutating func put(_ value: [UInt8], for key: [UInt8], in table: Database) throws(HoldfastError) {
         do throws(LMDBError) {
             try lmdb.put(key, value.span, in: table)

@@ -87,7 +87,7 @@ extension HoldfastError {
         "Keep a copy of the directory. Then restore the ledger and the receiver's data from the same backup, or copy "
         + "the data from another region and make a new ledger."
 
-    /// The error of every later call after a ledger has failed.
+    /// The error that all calls throw once a ledger is poisoned.
     static func ledgerPoisoned(by error: Self) -> Self {
         Self(
             code: .poisoned,
@@ -97,7 +97,7 @@ extension HoldfastError {
         )
     }
 
-    /// Replaces the messages about a store when opening a ledger fails.
+    /// Rewords an error from opening, so that it refers to a ledger instead of a store.
     func forOpeningLedger(_ path: String) -> Self {
         var error = forLedger(path)
         switch code {
@@ -117,7 +117,7 @@ extension HoldfastError {
         return error
     }
 
-    /// Replaces the messages about a store when a call of a ledger fails.
+    /// Rewords an error from a call, so that it refers to a ledger instead of a store.
     func forLedger(_ path: String) -> Self {
         var error = at(path)
         switch code {
@@ -133,7 +133,7 @@ extension HoldfastError {
     }
 }
 
-/// Decodes bytes of a ledger; an error names them by `what`.
+/// Runs a decoder, and reports its failure as damage to the part of the ledger that `what` names.
 func ledgerFormat<Result>(
     _ what: @autoclosure () -> String,
     _ body: () throws(FormatError) -> Result

@@ -1,12 +1,11 @@
 internal import Platform
 internal import ReplayStore
 
-/// Remembers how far this process has applied each stream of batches, and holds a batch until its predecessor is
-/// applied.
+/// The reorder buffer for pipelined batches: it holds each batch until its predecessor has been applied.
 ///
-/// A position is recorded only after its batch has been committed, so this memory can lag behind the database, but
-/// never run ahead of it. After a restart, or in another process behind a load balancer, a batch is therefore at worst
-/// refused.
+/// It tracks in memory how far this process has applied each stream. A position is recorded only after its batch has
+/// committed, so this state can lag behind the database but never run ahead of it. After a restart, or in another
+/// process behind a load balancer, the worst case is therefore that a batch is declined and resent.
 final class StreamOrder: Sendable {
     private struct Stream: Sendable {
         var through: UInt64 = 0
@@ -26,10 +25,10 @@ final class StreamOrder: Sendable {
     private let heldBytesMax: Int
     private let time: any TimeSource
 
-    /// A sender begins a new stream after each failure, so the oldest ones are forgotten.
+    /// A sender begins a new stream after each failure, so the least recently active ones are evicted.
     private static let streamsMax = 1024
     private static let heldBatchesMax = 1024
-    /// How long a batch is held while its stream makes no progress, and how long it is held in total.
+    /// The limits on holding a batch: while its stream makes no progress, and in total.
     static let (idleMilliseconds, heldMilliseconds): (Int64, Int64) = (2000, 20_000)
 
     init(heldBytesMax: Int, time: any TimeSource) { (self.heldBytesMax, self.time) = (heldBytesMax, time) }
@@ -65,7 +64,7 @@ final class StreamOrder: Sendable {
         return false
     }
 
-    /// Notes that a batch is being applied; ``end(_:through:)`` must follow.
+    /// Records that a batch is being applied; ``end(_:through:)`` must follow.
     func begin(_ name: String) {
         let now = time.elapsedMilliseconds
         state.withLock { state in
@@ -78,7 +77,7 @@ final class StreamOrder: Sendable {
         }
     }
 
-    /// Notes the last position of a committed batch, or with nil, that the batch has failed.
+    /// Records the last position of a committed batch; nil means that the batch failed.
     func end(_ name: String, through position: UInt64?) {
         let now = time.elapsedMilliseconds
         state.withLock { state in

@@ -4,17 +4,18 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// Moves the writes of an outbox to the queues, also those from before a crash, and watches for signs that the database
-/// was restored or copied.
+/// Relays writes from an outbox to the queues, including those left by a crash.
+///
+/// It also watches for signs that the database was restored from a backup, or copied from another region.
 final class OutboxRelay: RegionWorker {
-    /// The pause after a failure, and between two polls for the writes of other processes.
+    /// The retry delay after a failure, which is also the polling interval for the writes of other processes.
     private static let pauseMilliseconds: Int64 = 200
-    /// The interval between two searches for gaps, and the one after a failed search: not every database has the table.
+    /// The interval between gap checks, and the longer one after a failed check, since the table may not exist.
     private static let (auditMilliseconds, failedAuditMilliseconds): (Int64, Int64) = (1000, 60_000)
 
     let failure = Lock<(any Error)?>(nil)
     let stop = WorkerStop()
-    /// The writes of other regions that the database lacks, as of the last search.
+    /// The writes of other regions that the database lacks, as of the last gap check.
     let gaps = Lock<[AppliedGap]>([])
     private let region: RegionID
     private let others: [RegionID]
@@ -23,9 +24,9 @@ final class OutboxRelay: RegionWorker {
     private let logger: Logger
     /// Measures how long a batch takes.
     private let time: any TimeSource
-    /// The last wall time at which the outbox was known not to be a copy; at first the start of the service.
+    /// The last wall-clock time at which the outbox was known to belong to this region; initially the start time.
     private let ownedAt = Lock(System.wallMilliseconds)
-    /// The number of writes in a call of `append`, which takes a round trip if the controller is in another region.
+    /// The adaptive batch size; large batches amortise the round trip to a controller in another region.
     private let growth = Lock(BatchGrowth(from: OutboxTable.writesMax))
 
     init(
@@ -73,7 +74,7 @@ final class OutboxRelay: RegionWorker {
         }
     }
 
-    /// Appends the first saved writes; returns whether the outbox may have more.
+    /// Repairs the outbox if necessary, and appends its oldest writes; returns whether it may have more.
     private func relay() async throws -> Bool {
         let now = System.wallMilliseconds
         let copied = try await OutboxRepair.adopt(for: region, ownedAt: ownedAt.withLock { $0 }, query: query)
@@ -107,7 +108,8 @@ final class OutboxRelay: RegionWorker {
                 try await append(writes, others)
             }
         } catch  where count > OutboxTable.writesMax {
-            // A body limit or a full queue may refuse only the larger batch. Any other error comes again at the base size.
+            // A body limit or a full queue may reject only the grown batch, so shrink it and retry. Any other error
+            // will recur at the base size, and is reported then.
             let now = time.elapsedMilliseconds
             growth.withLock { $0.failed(count, after: now - started, at: now) }
             return true
@@ -117,7 +119,7 @@ final class OutboxRelay: RegionWorker {
         return count > 0
     }
 
-    /// Searches the applied writes for gaps, and logs each new one; returns false if the search has failed.
+    /// Checks the applied writes for gaps, and logs each new one; returns false if the check failed.
     private func audit() async -> Bool {
         guard let found = try? await AppliedTable.gaps(of: others, query: query) else { return false }
         let known = gaps.withLock { exchange(&$0, with: found) }

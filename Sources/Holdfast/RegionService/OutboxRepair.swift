@@ -5,12 +5,13 @@ internal import ReplayStore
 
 /// Repairs the outbox of a database that was restored, or copied from another region.
 ///
-/// Each statement is a transaction of its own. They are ordered so that a repair can be interrupted and repeated, also by
-/// several processes at once.
+/// Each statement is its own transaction. Their order makes a repair idempotent: it can be interrupted and repeated,
+/// even by several processes at once.
 enum OutboxRepair {
-    /// Moves the writes of an incarnation from a sequence on, and all future ones, to new incarnations.
+    /// Renumbers an incarnation's writes from `sequence` on, and all future writes, into new incarnations.
     static func renumber(_ incarnation: UInt64, from sequence: UInt64, query: RegionService.Query) async throws {
-        // This waits for the transactions that are saving a write, and leaves the incarnation below the new one unused.
+        // The update waits for transactions that are saving a write. It leaves the incarnation just below the new one
+        // unused, for the renumbered writes.
         let next = max(UInt64(max(0, System.wallMilliseconds)), incarnation + 2)
         _ = try await query(
             """
@@ -18,7 +19,7 @@ enum OutboxRepair {
             WHERE id = 1 AND incarnation = \(incarnation)
             """
         )
-        // The moved writes must still come before all that were saved since.
+        // The renumbered writes must still sort before all writes that have been saved since.
         _ = try await query(
             """
             UPDATE holdfast_outbox SET sequence = sequence - \(sequence - min(1, sequence)), incarnation = (
@@ -31,11 +32,11 @@ enum OutboxRepair {
         )
     }
 
-    /// Makes the outbox this region's own, and sets aside the writes that another region has saved in it.
+    /// Takes ownership of the outbox, and sets aside the writes that another region saved in it.
     ///
     /// The second row of the counter's table holds a hash of the owner's name, so existing tables need no migration.
     ///
-    /// `ownedAt`: Writes that were made from this wall time on are this region's in any case.
+    /// `ownedAt`: Writes made at or after this wall-clock time are known to be this region's.
     /// - Returns: The number of writes that were moved to the table `holdfast_outbox_copied`.
     static func adopt(for region: RegionID, ownedAt: Int64, query: RegionService.Query) async throws -> Int {
         let owner = String(XXH3.hash64(Array(region.rawValue.utf8).span) >> 1)
@@ -64,7 +65,7 @@ enum OutboxRepair {
                 "DELETE FROM holdfast_outbox WHERE made_ms < \(time)",
             ] { _ = try await query(statement) }
         }
-        // The counter continues the other region's numbers, in which receivers would see a gap.
+        // The counter would continue the other region's sequence, which receivers would see as a gap.
         let counter = try await query(
             """
             SELECT CAST(counter.incarnation AS TEXT) || ' ' || coalesce(

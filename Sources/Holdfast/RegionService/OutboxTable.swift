@@ -119,7 +119,7 @@ public enum OutboxTable {
     {
         try OutstandingWrite.checkSizes(key: key, value: value)
         let now = System.wallMilliseconds
-        // A clock follows the value in its column, so that existing tables need no migration.
+        // The clock is appended to the value column, so that existing tables need no migration.
         let rest = clock.isEmpty ? "" : " " + base64Text(clock)
         return [
             counting(1),
@@ -210,7 +210,7 @@ public enum OutboxTable {
         return receipt
     }
 
-    /// The condition for the rows that one call appends; nil if there are none.
+    /// The WHERE condition that selects the next batch of rows; nil if there are none.
     private static func last(of sizes: [String]) throws(HoldfastError) -> String? {
         var (last, bytes): ([Int64]?, Int64) = (nil, 0)
         for row in sizes {
@@ -224,7 +224,7 @@ public enum OutboxTable {
     }
 
     private static func write(_ row: String, _ origin: RegionID) throws(HoldfastError) -> OutstandingWrite {
-        // Splitting by characters would take longer than all the rest of the relay.
+        // Split the UTF-8 bytes: splitting by `Character` would take longer than the rest of the relay.
         let fields = row.utf8.split(separator: UInt8(ascii: " "), omittingEmptySubsequences: false).map(Substring.init)
         guard fields.count == 6 || fields.count == 7, let incarnation = UInt64(fields[0]),
             let sequence = UInt64(fields[1]),
@@ -258,12 +258,13 @@ extension OutstandingWrite {
 }
 
 extension HoldfastError {
-    /// The error for a row of the outbox; it names the row by its key, and repeats no data of the user.
+    /// The error for a malformed outbox row; it identifies the row by its primary key, and quotes no user data.
     fileprivate static func outboxTable(_ row: String) -> Self {
         Self(
             code: .damaged,
             message: "The table holdfast_outbox has a row that Holdfast did not write; incarnation and sequence: "
-                + "\(row.split(separator: " ").prefix(2).joined(separator: ", ")). Nothing was appended. Correct the row."
+                + "\(row.split(separator: " ").prefix(2).joined(separator: ", ")). Nothing was appended. Correct the "
+                + "row."
         )
     }
 }

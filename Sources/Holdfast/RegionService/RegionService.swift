@@ -23,7 +23,7 @@ public final class RegionService: Sendable {
     /// queue.
     public typealias Query = @Sendable (_ statement: String) async throws -> [String]
 
-    /// The parts that only the region with the store has.
+    /// The components that exist only in the region that hosts the store.
     typealias Home = (controller: RegionFailoverController, replay: ReplayService, readmits: Bool)
 
     /// The shutdown budgets of the relay and then the replay; Docker kills a process ten seconds after SIGTERM.
@@ -234,7 +234,7 @@ extension RegionFailoverController {
     fileprivate func readmitReturned() async {
         guard failover.committed.statuses.contains(where: \.awaitsReadmission) else { return }
         for row in await health().regions where row.role.awaitsReadmission(row.state) && row.oldestMilliseconds < 1000 {
-            // A refusal, such as for missing writes, stays visible in the health and the metrics.
+            // If readmission is rejected, for example for missing writes, the health and the metrics still show it.
             _ = try? await readmit(row.region, maximumPending: FailoverMachine.advisedMaximumPending(row.entries))
         }
     }

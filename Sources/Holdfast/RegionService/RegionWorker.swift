@@ -1,8 +1,9 @@
 internal import Platform
 internal import ReplayStore
 
-/// The part of a ``RegionService`` that brings the region's writes to the store: an outbox relay, or the writer of a
-/// write-ahead log.
+/// The component of a ``RegionService`` that sends the region's writes to the store.
+///
+/// It is either the outbox relay or the writer of a write-ahead log.
 protocol RegionWorker: Sendable {
     /// The error of the last attempt; nil if it succeeded.
     var failure: Lock<(any Error)?> { get }
@@ -17,7 +18,7 @@ protocol RegionWorker: Sendable {
 
 /// The signals with which a service wakes and stops its ``RegionWorker``.
 struct WorkerStop: Sendable {
-    /// Changes when there is new work, and ends when the worker is to finish.
+    /// Signalled when there is new work, and ended when the worker should finish.
     let wakeUps = QueueSignal()
     fileprivate let finished = QueueSignal()
 }
@@ -28,7 +29,7 @@ extension RegionWorker {
         stop.finished.end()
     }
 
-    /// Lets ``run()`` end once its work is done or an attempt fails, and waits for that.
+    /// Asks ``run()`` to return once its work is done or an attempt fails, and waits up to `milliseconds` for it.
     func finish(within milliseconds: Int64) async {
         stop.wakeUps.end()
         await stop.finished.wait(for: nil, after: 0, atMost: milliseconds)

@@ -12,7 +12,7 @@ enum RequestTable {
     private static let mark = Array("holdfast-request:".utf8)
     private static let bytesMax = 255
 
-    /// The clock of the write for a request.
+    /// Encodes a request ID as the `clock` field of its write.
     static func clock(of request: String) throws(HoldfastError) -> [UInt8] {
         try check(request)
         return mark + request.utf8
@@ -57,7 +57,7 @@ enum RequestTable {
 
     private static func id(_ clock: [UInt8]) -> String? { request(in: clock).map { base64Text(Array($0)) } }
 
-    /// The ID in the clock of an outbox's write or of a log entry.
+    /// Extracts the request ID from the clock of an outbox write or of a log entry.
     fileprivate static func request(in clock: [UInt8]) -> ArraySlice<UInt8>? {
         if clock.starts(with: mark) { return clock[mark.count...] }
         return clock.starts(with: WALEntry.clockPrefix) ? clock.dropFirst(WALEntry.requestOffset) : nil

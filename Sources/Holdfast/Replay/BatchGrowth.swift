@@ -1,7 +1,9 @@
-/// A number of entries per batch that doubles while there is a backlog and responses are timely, and halves otherwise.
+/// An adaptive batch size, which doubles while there is a backlog and responses are fast.
 ///
-/// A large batch spreads a round trip over more entries. But a receiver that was written for the base size may fail on
-/// larger ones, so the size never falls below the base, and a failure suspends the growth.
+/// It is halved after a failure or a slow response.
+///
+/// A large batch amortises a round trip over more entries. But a receiver that was written for the base size may fail
+/// on larger ones, so the size never falls below the base, and a failure suspends the growth.
 struct BatchGrowth: Sendable {
     let base: Int
     private(set) var entries: Int
@@ -9,16 +11,16 @@ struct BatchGrowth: Sendable {
     /// The size of the last batch that failed.
     private var failedEntries = 0
 
-    /// With entries of a few bytes, the text around them is most of a body: about 3 MB at this size.
+    /// The upper limit; even with tiny entries, the JSON overhead of this many is about 3 MB.
     static let entriesMax = 16_384
     /// The longest response time at which a batch grows.
     ///
-    /// A slower batch would delay a pause or a shutdown, and keep a transaction of the receiver open for long.
+    /// A slower batch would delay a pause or a shutdown, and hold the receiver's transaction open for too long.
     static let timelyMilliseconds: Int64 = 1000
 
     init(from base: Int) { (self.base, entries) = (base, base) }
 
-    /// Notes a batch of `count` entries that took `milliseconds`; `timely` is the longest time that allows growth.
+    /// Records a delivered batch; `timely` is the longest response time that allows growth.
     mutating func succeeded(_ count: Int, after milliseconds: Int64, timely: Int64, at now: Int64) {
         if count >= failedEntries { cooldown.reset() }
         if milliseconds > 2 * timely {
@@ -28,7 +30,7 @@ struct BatchGrowth: Sendable {
         }
     }
 
-    /// Notes that a batch above the base size has failed.
+    /// Records that a batch above the base size has failed.
     mutating func failed(_ count: Int, after milliseconds: Int64, at now: Int64) {
         (entries, failedEntries) = (max(base, count / 2), count)
         cooldown.begin(afterFailureOf: milliseconds, at: now)

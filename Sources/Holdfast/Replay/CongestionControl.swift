@@ -1,21 +1,22 @@
 internal import ReplayFormat
 
-/// The pace of one region's replay: a rate and a batch size, which are halved when a send fails, and grow back.
+/// Congestion control for one region's replay: it adapts the send rate and the batch size, together called the pace.
 ///
-/// An overloaded receiver answers late. A sender with a fixed speed would time out, send the same entries again, and
-/// keep the receiver overloaded. Halving the pace on each failure finds a load that the receiver can handle. The rate
-/// and the batch size then grow in equal steps: large ones up to nine tenths of the value that last failed, and small
-/// ones from there (additive increase, multiplicative decrease: Chiu and Jain, 1989). The small steps of the rate more
-/// than double each second, because the region may have failed at a low rate for another reason. The first batch is
-/// small, and the size doubles until a send fails. The size does not grow while an answer takes more than half of the
-/// timeout, so that a slow but steady region causes no failures.
+/// An overloaded receiver responds late. A sender with a fixed rate would time out, resend the same entries, and keep
+/// the receiver overloaded. This type uses additive increase and multiplicative decrease (AIMD; Chiu and Jain, 1989) to
+/// find a load that the receiver can handle. Each failure halves the rate and the batch size. They then grow in large
+/// steps up to 90 % of the value that last failed, and in small steps from there. The small steps of the rate more than
+/// double each second, because the region may have failed at a low rate for an unrelated reason.
 ///
-/// A failure alone does not show an overload: behind a load balancer, one of several servers can be down. So the old pace
-/// returns with the next success, unless that is too late for the old batch, the region has said that it is overloaded,
-/// or a ``CongestionProbe`` has shown it.
+/// As in TCP's slow start, the first batch is small, and the size doubles until a send fails. The size does not grow
+/// while a response takes more than half of the timeout, so that a slow but steady region causes no failures.
 ///
-/// A batch that did not reach the region was no load for it, so the rate and the batch size stay. The next batches are
-/// small until one succeeds, because a region that has just started may not carry the old load yet.
+/// A failure alone does not prove an overload: one of several servers behind a load balancer may be down. The next
+/// success therefore restores the previous pace, with three exceptions: the response time suggests that the previous
+/// batch size would be too slow, the region has reported an overload, or a ``CongestionProbe`` has detected one.
+///
+/// A batch that never reached the region put no load on it, so the rate and the batch size are not reduced. Batches
+/// stay small until one succeeds, though, because a region that has just restarted may not handle the full load yet.
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
 struct CongestionControl: Sendable {
@@ -29,20 +30,20 @@ struct CongestionControl: Sendable {
 
     /// The part of the pace that failures reduce.
     private struct Level {
-        /// The maximum number of entries in a batch to a region that answers.
+        /// The maximum number of entries in a batch while the region is reachable.
         var batch: Double
         /// The rate in entries per second; nil until a send has failed.
         var rate: Double?
-        /// The batch size and the rate at the last failure; up to nine tenths of them, growth is fast.
+        /// The batch size and the rate at the last failure; growth is fast up to 90 % of these.
         var failedBatch = 0.0
         var failedRate = 0.0
-        /// The last small step of the rate, in entries per second for each second; 0 during large steps.
+        /// The last small step of the rate, in entries per second squared; 0 during large steps.
         var smallStep = 0.0
     }
 
     private(set) var settings: ReplaySettings
     private var level: Level
-    /// The level before the failures in a row; nil if the region has said that it is overloaded.
+    /// The level before the current run of failures; nil if the region has reported an overload.
     private var levelBefore: Level?
     /// The number of failed sends since the last successful one.
     private(set) var failures: UInt32 = 0
@@ -50,7 +51,7 @@ struct CongestionControl: Sendable {
     private var halvings: UInt32 = 0
     /// Whether the region could not be reached since the last successful send.
     private(set) var isProbing = false
-    /// Whether the old pace returns after failures, and that pace while a lower one is tried.
+    /// Decides whether the pace is restored after failures; `levelKept` saves that pace while a lower one is tested.
     private var trial = CongestionProbe()
     private var levelKept: Level?
     /// The duration of the last successful send, in milliseconds; nil before the first.
@@ -59,7 +60,7 @@ struct CongestionControl: Sendable {
     private var observed: Double?
     private var peak = 1.0
     private var lastGrowth: Int64?
-    /// The times until which the rate limits delay the next send, for the number of entries and for their bytes.
+    /// The earliest times for the next send under the entry rate limit and the byte rate limit.
     private var entriesPaidAt = 0.0
     private var bytesPaidAt = 0.0
 
@@ -73,7 +74,7 @@ struct CongestionControl: Sendable {
 
     /// The current maximum number of entries in a batch.
     var batch: Double { isProbing ? min(level.batch, Double(Self.batchAtFirst)) : level.batch }
-    /// The same, where ``LinkTuning`` has grown the batches to `grown` entries: that applies only at the full pace.
+    /// The batch limit, including growth to `grown` entries by ``LinkTuning``, which applies only at the full pace.
     func batch(grownTo grown: Int?) -> Double {
         guard let grown, failures == 0, batch >= Double(settings.batchEntriesMax) else { return batch }
         return Double(grown)
@@ -110,7 +111,7 @@ struct CongestionControl: Sendable {
         )
     }
 
-    /// Notes that a send begins, so that the rate limits delay the next one accordingly.
+    /// Charges a send to the rate limits, which delay the next one accordingly.
     mutating func sending(entries: Int, bytes: Int, at now: Int64) {
         if let rate = rateNow {
             entriesPaidAt = max(entriesPaidAt, Double(now)) + Double(entries) * 1000 / rate
@@ -120,13 +121,13 @@ struct CongestionControl: Sendable {
         }
     }
 
-    /// Notes that a send has succeeded, `milliseconds` after it began.
+    /// Records a successful send that took `milliseconds`, and increases the pace.
     mutating func succeeded(entries: Int, after milliseconds: Int64, at now: Int64) {
         if !isProbing, !isOverloaded, Double(entries) + 1 > batch { tryLowerPace(entries, at: now) }
         (failures, halvings) = (0, 0)
         returnToLevelBefore(entries, milliseconds)
         defer { (lastGrowth, answeredAfter) = (now, milliseconds) }
-        // A probe is too small to measure the region's speed.
+        // The first batch after an outage is too small to measure the region's throughput.
         guard !isProbing else {
             isProbing = false
             return
@@ -145,10 +146,10 @@ struct CongestionControl: Sendable {
         }
     }
 
-    /// Whether the region has said since the last success that it is overloaded.
+    /// Whether the region has reported an overload since the last success.
     private var isOverloaded: Bool { halvings > 0 && levelBefore == nil }
 
-    /// While many sends fail, tries whether the region takes as much at a lower pace.
+    /// Feeds a delivery to the ``CongestionProbe``, and saves or restores the pace when the probe switches.
     private mutating func tryLowerPace(_ entries: Int, at now: Int64) {
         let wasKept = trial.isPaceKept
         trial.delivered(entries, after: failures, at: now)
@@ -156,18 +157,18 @@ struct CongestionControl: Sendable {
         if !wasKept, trial.isPaceKept, let levelKept { (level, levelBefore) = (levelKept, nil) }
     }
 
-    /// Ends the reduction by the last failures, if the region would have answered the old batch early enough.
+    /// Undoes the reduction from the last failures, if the previous batch size would finish within half the timeout.
     private mutating func returnToLevelBefore(_ entries: Int, _ milliseconds: Int64) {
         guard var before = levelBefore else { return }
         levelBefore = nil
         guard trial.isPaceKept else { return }
         before.batch = min(before.batch, Double(settings.batchEntriesMax))
-        // A batch with all that was queued says nothing about a larger one.
+        // Extrapolate the response time only from a full batch; a partial one says nothing about a larger size.
         let growth = Double(entries) + 1 > batch ? before.batch / Double(max(1, entries)) : 1
         if Double(milliseconds) * growth < Double(settings.timeoutMilliseconds) / 2 { level = before }
     }
 
-    /// Increases the batch size if the last batch was full and was answered early enough.
+    /// Increases the batch size if the last batch was full and took less than half of the timeout.
     private mutating func growBatch(_ entries: Int, _ milliseconds: Int64) {
         let timeout = Int64(settings.timeoutMilliseconds)
         guard Double(entries) + 1 > batch, milliseconds < timeout / 2 else { return }
@@ -180,15 +181,15 @@ struct CongestionControl: Sendable {
         level.batch = min(Double(settings.batchEntriesMax), batch + max(1, step))
     }
 
-    /// Notes that a send did not reach the region.
+    /// Records that a send did not reach the region.
     mutating func missed() {
         failures += 1
         isProbing = true
     }
 
-    /// Notes that a send failed or took too long.
+    /// Records a send that failed or timed out, and halves the pace.
     ///
-    /// `isOverloaded`: Whether the region has said so, or has asked for a wait.
+    /// `isOverloaded`: Whether the region has reported an overload, or asked for a delay.
     mutating func failed(at now: Int64, isOverloaded: Bool = false) {
         if halvings == 0 { (levelBefore, level.failedBatch) = (level, level.batch) }
         if isOverloaded { levelBefore = nil }
@@ -197,8 +198,8 @@ struct CongestionControl: Sendable {
         if let observed {
             let carried = min(rate ?? .infinity, observed)
             if halvings == 0 { level.failedRate = carried }
-            // Do not go far below the best speed: from there on, small batches and waits are enough to protect the
-            // region.
+            // Keep the rate above 1/64 of the peak: below that, small batches and backoff protect the region well
+            // enough.
             level.rate = max(1, peak / 64, (halvings == 0 ? carried : rate ?? carried) / 2)
         }
         failures += 1
@@ -207,16 +208,16 @@ struct CongestionControl: Sendable {
         lastGrowth = now
     }
 
-    /// Notes a refusal during the search for a refused entry: it counts as a failure, but does not reduce the pace.
+    /// Records a rejection during the search for a bad entry; it counts as a failure, but does not reduce the pace.
     mutating func refused() { failures += 1 }
 
-    /// The longest wait before the next attempt, in milliseconds.
+    /// The upper bound of the backoff before the next attempt, in milliseconds.
     var backoffMaxMilliseconds: Int64 {
         trial.isPaceKept && !isOverloaded
             ? quickBackoffMilliseconds(after: failures) : settings.backoffMaxMilliseconds(after: failures)
     }
 
-    /// The longest wait for a region that is probably not overloaded: at first as short as its last answer.
+    /// The backoff bound for a region that is probably not overloaded; it starts at the last response time.
     ///
     /// One of several servers may be down, and the next attempt can reach another one.
     func quickBackoffMilliseconds(after failures: UInt32) -> Int64 {
@@ -227,7 +228,7 @@ struct CongestionControl: Sendable {
 }
 
 extension ReplaySettings {
-    /// The longest wait after a number of failures in a row, in milliseconds; it doubles with each failure.
+    /// The upper bound of the exponential backoff after consecutive failures, in milliseconds.
     ///
     /// The actual wait is a random time up to this one ("full jitter":
     /// https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).

@@ -1,25 +1,26 @@
-/// Finds out whether the failures of a region depend on the pace.
+/// Tests whether a region's failures are caused by overload, by comparing its throughput at two paces.
 ///
-/// An overloaded region and one with a dead server can fail in the same way: at once, and every few requests. A lower
-/// pace helps only the overloaded one. So while many sends fail, the replay tries both paces for about a second each. If
-/// the region takes nearly as much at the lower pace, it is overloaded, and that pace stays.
+/// An overloaded region and one with a dead server behind a load balancer can look the same: every few requests, one
+/// fails immediately. Slowing down helps only the overloaded one. So while many sends fail, the replay runs at the full
+/// and at the reduced pace for about a second each. If the reduced pace achieves at least 80 % of the full pace's
+/// throughput, the region counts as overloaded, and the reduction stays.
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
 struct CongestionProbe: Sendable {
-    /// The deliveries at one pace.
+    /// The measurements at one pace.
     private struct Count: Sendable {
         var from: Int64
         var entries = 0
         var sends = 0
         var failures = 0
-        /// How often one or more sends in a row have failed.
+        /// The number of runs of consecutive failures.
         var spells = 0
     }
 
-    /// Whether the old pace returns after a failure.
+    /// Whether the previous pace is restored after a failure.
     private(set) var isPaceKept = true
     private var count: Count?
-    /// The speed at the first of both paces, and for how long it was tried; nil before the second one.
+    /// The throughput and duration of the first phase; nil until the second phase begins.
     private var first: (speed: Double, milliseconds: Int64)?
     private var restsUntil = Int64.min
 
@@ -28,10 +29,10 @@ struct CongestionProbe: Sendable {
     private static let restMilliseconds: Int64 = 30_000
     private static let spellsMin = 4
 
-    /// Notes that a full batch was delivered after a number of failures in a row; may change ``isPaceKept``.
+    /// Records a full batch that was delivered after `failures` consecutive failures; may change ``isPaceKept``.
     mutating func delivered(_ entries: Int, after failures: UInt32, at now: Int64) {
         guard now >= restsUntil else { return }
-        // Begin with a failure, because many regions take a burst before the first one.
+        // Start measuring only after a failure, because many regions absorb an initial burst.
         guard var count else {
             if failures > 0 { count = Count(from: now) }
             return

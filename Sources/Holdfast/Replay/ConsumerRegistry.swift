@@ -2,7 +2,9 @@ internal import Platform
 package import RegionFailover
 internal import ReplayStore
 
-/// What the replays of a controller and the clients of its socket know of each other.
+/// Tracks the consumers of a controller's queues: its own replays, and the clients of its control socket.
+///
+/// It also counts the changes of primary that this process has made.
 package final class ConsumerRegistry: Sendable {
     fileprivate struct Use: Hashable {
         let region: RegionID
@@ -28,20 +30,20 @@ package final class ConsumerRegistry: Sendable {
     /// The status of the replay that sends to a region; nil if none does.
     func status(of region: RegionID) -> ReplayStatus? { statuses.withLock { $0[region] }?.withLock { $0 } }
 
-    /// Shows the status of a replay; nil removes it.
+    /// Registers the status of a replay; nil unregisters it.
     func show(_ status: Lock<ReplayStatus>?, of region: RegionID) { statuses.withLock { $0[region] = status } }
 
-    /// Whether a client takes the entries of a queue, so that nothing is to be sent from it meanwhile.
+    /// Whether a client is draining the queue, in which case no replay may send from it.
     func isInterrupted(_ region: RegionID) -> Bool {
         uses.withLock { $0.contains(Use(region: region, interrupts: true)) }
     }
 
-    /// Whether a client sends a queue.
+    /// Whether a client has claimed the queue in order to replay it.
     func isClaimed(_ region: RegionID) -> Bool { uses.withLock { $0.contains(Use(region: region, interrupts: false)) } }
 
-    /// Gives a client the batches of a queue, until the result is released.
+    /// Claims a queue for a client, until the returned object is released.
     ///
-    /// `interrupts`: Whether the client takes the entries away, as `holdfast drain` does, instead of sending them.
+    /// `interrupts`: Whether the client drains the entries, as `holdfast drain` does, instead of delivering them.
     func lend(_ region: RegionID, interrupts: Bool, _ signal: QueueSignal) throws(HoldfastError) -> ConsumerClaim {
         let use = Use(region: region, interrupts: interrupts)
         guard uses.withLock({ $0.insert(use).inserted }) else {
@@ -66,7 +68,7 @@ package enum FailoverReason: String, CaseIterable, Sendable {
     case switchover
 }
 
-/// The right of a client to the batches of a queue, until this object is released.
+/// A client's claim on a queue, which lasts until this object is released.
 final class ConsumerClaim: Sendable {
     private let board: ConsumerRegistry
     private let use: ConsumerRegistry.Use

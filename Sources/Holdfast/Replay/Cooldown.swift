@@ -1,9 +1,9 @@
-/// Suspends an optimization after it has failed, so that trying it again takes only a small part of the time.
+/// Disables an optimisation for a while after it has failed, so that retrying it wastes only a small share of the time.
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
 struct Cooldown: Sendable {
     private var end = Int64.min
-    /// The length of the last suspension; 0 if the optimization has worked since.
+    /// The length of the last suspension; 0 if the optimisation has worked since.
     private var milliseconds: Int64 = 0
 
     private static let millisecondsMax: Int64 = 300_000
@@ -19,6 +19,6 @@ struct Cooldown: Sendable {
         end = now + milliseconds
     }
 
-    /// Notes that the optimization works again.
+    /// Records that the optimisation works again.
     mutating func reset() { self = Cooldown() }
 }

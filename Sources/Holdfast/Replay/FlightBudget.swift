@@ -1,11 +1,13 @@
 internal import Platform
 
-/// Bounds what all replays of a process have in flight beyond one batch of the default size for each region.
+/// A process-wide memory budget for batches in flight.
 ///
-/// It counts in the unit of ``LinkTuning/size(entries:bytes:)``. A batch takes about four times its size in memory while it
-/// is encoded, and less afterwards.
+/// Each region may always have one batch of the default size in flight. Grown and pipelined batches need a reservation.
+///
+/// Sizes are in the unit of ``LinkTuning/size(entries:bytes:)``. A batch takes about four times its size in memory
+/// while it is being encoded, and less afterwards.
 final class FlightBudget: Sendable {
-    /// A part of the budget, until this object is released.
+    /// A share of the budget, which is returned when this object is released.
     final class Reservation: Sendable {
         private let budget: FlightBudget
         private let size: Lock<Int>
@@ -14,7 +16,7 @@ final class FlightBudget: Sendable {
 
         deinit { budget.free.withLock { $0 += size.withLock { $0 } } }
 
-        /// Returns what a batch of this size does not need.
+        /// Shrinks the reservation to the batch's actual size, and returns the surplus to the budget.
         func shrink(to needed: Int) {
             let surplus = size.withLock { size in
                 let surplus = max(0, size - max(needed, FlightBudget.reservationMin))
@@ -26,7 +28,7 @@ final class FlightBudget: Sendable {
     }
 
     static let shared = FlightBudget(size: 64 << 20)
-    /// A region starts no further batch above this size in flight, so that one that hangs leaves enough for the others.
+    /// A region with this much in flight starts no more batches, so that a hung region cannot use up the budget.
     static let regionSizeMax = 12 << 20
     /// Each batch in flight needs a connection, so this minimum bounds their number too.
     private static let reservationMin = 256 << 10

@@ -1,9 +1,10 @@
 internal import ReplayFormat
 
-/// Decides how much one region's replay has in flight: the batch size, the compression, and the window of batches.
+/// Tunes one region's replay for throughput: the batch size, the compression, and the pipelining window.
 ///
-/// ``CongestionControl`` protects a receiver that fails. This type fills the link to one that works. Whatever it adds to a plain
-/// batch of the default size is withdrawn after any failure, and only a plain batch can count an attempt against an entry.
+/// ``CongestionControl`` protects a receiver that is failing, whereas this type fills the link to a healthy one. A
+/// plain batch is one that is not grown, compressed or pipelined. Failures make the replay fall back towards plain
+/// batches, and only the rejection of a plain batch counts against an entry's attempt limit.
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
 struct LinkTuning: Sendable {
@@ -15,22 +16,22 @@ struct LinkTuning: Sendable {
         var isGrown: Bool
         var options: SendOptions
 
-        /// Whether a receiver that announces nothing, and takes only batches of the default size, would get it too.
+        /// Whether the batch uses no optimisation, so that any receiver must be able to accept it.
         var isPlain: Bool { !isGrown && !options.isCompressed && options.after == nil }
     }
 
-    /// The result of the binary search for the receiver's body limit.
+    /// The state of the binary search for the receiver's body limit.
     private struct Ceiling: Sendable {
         var accepted: Int
         var refused: Int
         var expiry: Int64
 
-        /// The search ends when it can gain less than an eighth.
+        /// The size to try next; the search stops once the bounds are within an eighth of each other.
         var size: Int { refused - accepted > refused / 8 ? (accepted + refused) / 2 : accepted }
     }
 
     private(set) var growth = BatchGrowth(from: Int(ReplaySettings.standard.batchEntriesMax))
-    /// The most batches in flight now.
+    /// The current maximum number of batches in flight.
     private(set) var window = 1
     /// The duration of the last successful send.
     private var responseMilliseconds: Int64 = 0
@@ -43,19 +44,19 @@ struct LinkTuning: Sendable {
     private var stream = (name: "", through: UInt64.max)
 
     static let windowMax = 16
-    /// What an entry adds to a body besides its key and value, in proportion to those in base64.
+    /// The JSON overhead of an entry, scaled to the unit of raw key and value bytes before base64 encoding.
     private static let entryOverhead = 128
-    /// A smaller batch fits into one packet anyway.
+    /// The minimum size worth compressing; a smaller batch fits into one packet anyway.
     private static let compressedSizeMin = 1024
-    /// An operator may raise the receiver's body limit.
+    /// How long a discovered body limit is remembered; it expires because an operator may raise it.
     private static let ceilingMilliseconds: Int64 = 600_000
 
     /// A measure of a batch that is proportional to the length of its uncompressed body.
     static func size(entries: Int, bytes: Int) -> Int { bytes + entries * entryOverhead }
 
-    /// The time between two batches that are not full, so that the window covers a round trip evenly.
+    /// The interval between partial batches, which spreads the window evenly over one round trip.
     ///
-    /// Its minimum keeps a receiver that responds at once from getting a transaction for each write.
+    /// The lower bound keeps a very fast receiver from running one transaction per write.
     var spacingMilliseconds: Int64 { max(5, responseMilliseconds / Int64(window)) }
 
     /// The largest size that the receiver's body limit allows; nil if none is known.
@@ -67,23 +68,23 @@ struct LinkTuning: Sendable {
     /// `isPlain`: Whether the batch must not be compressed.
     mutating func sending(_ entries: QueueEntries, after: UInt64?, isGrown: Bool, isPlain: Bool, at now: Int64) -> Sent
     {
-        // A position that is sent again may hold another write, for example after a restore. What the receiver has applied
-        // of the old stream then says nothing about the new one.
+        // Start a new stream when positions are resent. A position may now hold a different write, for example after a
+        // restore, so the receiver's progress in the old stream no longer applies.
         if entries.firstPosition <= stream.through {
             stream.name = (0..<2).map { _ in String(UInt64.random(in: 1 << 60 ... .max), radix: 16) }.joined()
             window = 1
         }
         stream.through = entries.lastPosition
         let size = Self.size(entries: entries.count, bytes: entries.rawBytes)
-        // Compress a pipelined batch even if it is small. If the receiver is rolled back to a version that ignores the
-        // order, it then cannot decode the batch either.
+        // Compress a pipelined batch even if it is small. If the receiver is rolled back to a version that does not
+        // enforce the order, it then fails to decode the batch, instead of applying it out of order.
         let isWanted = !isPlain && (size >= Self.compressedSizeMin || after != nil)
         let isCompressed = isWanted && acceptsZstd && compression.isOver(at: now)
         let options = SendOptions(stream: stream.name, after: after, isCompressed: isCompressed)
         return Sent(entries: entries.count, size: size, isGrown: isGrown, options: options)
     }
 
-    /// Notes a delivered batch, and what the receiver has announced in its response.
+    /// Records a delivered batch, and the features that the receiver announced in its response.
     mutating func succeeded(
         _ sent: Sent,
         _ features: ReceiverFeatures,
@@ -106,7 +107,7 @@ struct LinkTuning: Sendable {
         if isSuspended { window = 1 }
     }
 
-    /// Notes the first batch of a pipeline that was not delivered.
+    /// Records the first failed batch of a pipeline, and backs off the optimisations that may have caused it.
     mutating func failed(_ sent: Sent, _ outcome: ReplaySend.Outcome, after milliseconds: Int64, at now: Int64) {
         (acceptsZstd, window) = (false, 1)
         switch outcome {

@@ -1,8 +1,10 @@
 package import ReplayStore
 
-// What a replay and a receiver agree on beyond one plain batch at a time. The article "The delivery protocol" specifies it.
+// The negotiation of compression and pipelining, which `Documentation/DeliveryProtocol.md` specifies.
 
-/// A target whose receiver can announce compression and pipelining; only such a target gets batches above the default size.
+/// A target whose receiver can announce compression and pipelining.
+///
+/// Only such a target gets batches above the default size.
 package protocol NegotiatingTarget: ReplayTarget {
     /// Sends a batch, and returns what the receiver has announced in its response.
     ///
@@ -19,10 +21,10 @@ package enum DeliveryHeader {
     package static let acceptEncoding = "Accept-Encoding"
 }
 
-/// What a receiver has announced; the default is a receiver that announces nothing.
+/// The features that a receiver has announced; by default, none.
 package struct ReceiverFeatures: Sendable, Equatable {
     package var acceptsZstd = false
-    /// The most batches that may be in flight.
+    /// The maximum number of batches in flight.
     package var window = 1
 
     package init() {}
@@ -40,7 +42,7 @@ package struct ReceiverFeatures: Sendable, Equatable {
 
 /// How one batch is sent.
 package struct SendOptions: Sendable, Equatable {
-    /// Names a series of batches whose positions only increase.
+    /// The ID of a stream: a series of batches whose positions only increase.
     package var stream: String
     /// The last position of the preceding batch, if that is still in flight.
     package var after: UInt64?

@@ -27,9 +27,9 @@ extension RegionReplay {
         return parked
     }
 
-    /// Parks the entries at the head whose key has a dead letter; false if there are none.
+    /// Under `parkKey`, parks the entries at the head whose key has a dead letter; false if there are none.
     ///
-    /// If there are none, it cuts `head` before the first later entry with such a key.
+    /// In that case it truncates `head` before the first entry with such a key, so that this entry is not sent.
     func parkFollowers(
         _ head: inout ReplayStore.Head,
         _ settings: ReplaySettings,
@@ -45,7 +45,8 @@ extension RegionReplay {
             head.entries = head.entries.prefix { !keys.contains($0.write.key) }
             return false
         }
-        // These entries are not sent, so the pace does not apply: read as many as one transaction handles well.
+        // These entries are not sent, so congestion control does not apply: read as many as one transaction handles
+        // well.
         let all = try await queues.readHead(
             region,
             from: nil,
@@ -58,7 +59,7 @@ extension RegionReplay {
         let followers = all.entries.prefix { keys.contains($0.write.key) }
         let reason = "an earlier write of the key was parked"
         let parked = try await park(followers, all.queue, .key, 0, reason)
-        // Their keys are known: update the counter, so that the keys are not read again.
+        // Their keys are already cached, so update the cached counter to avoid a reload.
         progress.parked?.counters[0] &+= parked
         if progress.refusals?.through == first.position - 1 { progress.refusals?.through += parked }
         return true
@@ -67,7 +68,7 @@ extension RegionReplay {
     private static let followersMax = 4096
     private static let followersBytesMax = 4 << 20
 
-    /// The keys of the dead letters; they are read again only if the dead letters may have changed.
+    /// The keys of the dead letters, which are cached until the queue's counters change.
     private func parkedKeys(_ progress: inout Progress) async throws(HoldfastError) -> Set<[UInt8]> {
         let (region, known) = (region, progress.parked)
         let (counters, keys) = try await queues.read { (view) throws(HoldfastError) -> ([UInt64], Set<[UInt8]>) in

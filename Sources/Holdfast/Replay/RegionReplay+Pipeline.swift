@@ -5,9 +5,9 @@ internal import ReplayStore
 
 // Delivery to a ``NegotiatingTarget``, with a sliding window of batches in flight.
 //
-// The invariant: a batch either begins at the head of the queue, or names its predecessor, which the receiver must apply
-// first. Outcomes are handled in the order of the batches, so only a contiguous prefix is acknowledged. The first failure
-// cancels all later batches, and the replay starts again at the head (go-back-N).
+// The invariant: a batch either begins at the head of the queue, or names its predecessor, which the receiver must
+// apply first. Outcomes are handled in the order of the batches, so only a contiguous prefix is acknowledged. The first
+// failure cancels all later batches, and the replay starts again at the head (go-back-N).
 
 extension RegionReplay {
     /// A batch in flight.
@@ -15,7 +15,7 @@ extension RegionReplay {
         let batch: ReplayBatch
         let sent: LinkTuning.Sent
         let started: Int64
-        /// Whether the queue had no further entries when the batch was read.
+        /// Whether the batch reached the end of the queue when it was read.
         let isLast: Bool
         /// Holds a part of the budget for as long as the batch is in memory.
         let reservation: FlightBudget.Reservation?
@@ -50,16 +50,17 @@ extension RegionReplay {
 
     private enum Event: Sendable { case sendEnded, waitEnded }
 
-    /// The time between two acknowledgements while other batches are in flight.
+    /// The interval at which acknowledgements are coalesced while other batches are in flight.
     ///
-    /// Each one is a commit, on replicas a round trip to the log, and the next batch waits for it.
+    /// Each acknowledgement costs a commit, or on replicas a round trip to the log, and delays the next batch.
     private static let acknowledgeEveryMilliseconds: Int64 = 40
     /// How late `holdfast replay` may notice a pause or new settings while batches are in flight.
     private static let reuseLookMilliseconds: Int64 = 100
 
     /// Reads a batch within the allowance, the receiver's body limit and the budget.
     ///
-    /// `position`: Where a batch begins that follows one in flight. The result is then nil if the budget is used up.
+    /// `position`: The start of a pipelined batch; nil for the head of the queue. For a pipelined batch, the result is
+    /// nil if the budget is exhausted.
     func read(from position: UInt64?, _ allowance: CongestionControl.Allowance, _ look: Look, _ progress: Progress)
         async throws(HoldfastError) -> Reading?
     {
@@ -81,17 +82,18 @@ extension RegionReplay {
 
     /// The size to which batches have grown; nil if they stay within the settings.
     func grownEntries(_ look: Look, _ progress: Progress) -> Int? {
-        // The stored settings do not say whether the user chose the default, so any other number is a fixed limit.
+        // The stored settings do not record whether the user set the batch size. So the default value allows growth,
+        // and any other value is a fixed limit.
         let mayGrow = pipelineTarget(look) != nil && look.settings.batchEntriesMax == progress.tuning.growth.base
         return mayGrow && !isSearching(look, progress) ? progress.tuning.growth.entries : nil
     }
 
-    /// The target, if it negotiates; a write-ahead log has messages of its own.
+    /// The target if it supports pipelining; nil with a write-ahead log, which has its own protocol.
     func pipelineTarget(_ look: Look) -> (any NegotiatingTarget)? {
         look.wal == nil ? target as? any NegotiatingTarget : nil
     }
 
-    /// Whether the region has refused an entry that is still queued.
+    /// Whether the binary search for a rejected entry is in progress.
     func isSearching(_ look: Look, _ progress: Progress) -> Bool {
         look.settings.attemptsMax != nil && look.row.headPosition <= progress.suspectThrough
     }
@@ -139,7 +141,7 @@ extension RegionReplay {
                         unmeasured.entries += try await acknowledgeDelivered(&flights, look, &progress)
                         acknowledgedAt = elapsed
                     }
-                    // Responses come in bursts, so a single batch says little about the speed.
+                    // Responses come in bursts, so a single batch says little about the throughput.
                     if unmeasured.entries > 0,
                         flights.isEmpty || elapsed - unmeasured.since >= Self.lookEveryMilliseconds
                     {
@@ -216,7 +218,7 @@ extension RegionReplay {
         return .sendEnded
     }
 
-    /// Acknowledges the delivered batches at the front with one command, removes them, and counts their entries.
+    /// Acknowledges the delivered batches at the front with one command, removes them, and returns their entry count.
     private func acknowledgeDelivered(_ flights: inout [Flight], _ look: Look, _ progress: inout Progress)
         async throws(HoldfastError) -> Int
     {
@@ -240,7 +242,7 @@ extension RegionReplay {
 
     /// Decides whether a batch follows those in flight, and reads it.
     ///
-    /// Whatever is unusual, such as a pause or an error of the store, drains the pipeline and is left to the next step.
+    /// Anything unusual, such as a pause or a store error, drains the pipeline and is left to the main loop.
     ///
     /// `recent`: The last snapshot of the queue, and when it was read.
     private func plan(
@@ -257,7 +259,8 @@ extension RegionReplay {
         let (spacing, sinceLast) = (progress.tuning.spacingMilliseconds, elapsed - last.started)
         let delay = max(allowance.waitMilliseconds, last.isLast ? spacing - sinceLast : 0)
         guard delay <= 0 else { return .wait(milliseconds: min(Self.lookEveryMilliseconds, delay)) }
-        // Reading the files of another process scans its journal, which takes longer than the time between two batches.
+        // Reuse a recent snapshot of another process's store: taking one scans its journal, which is slower than the
+        // interval between batches.
         let isReused = queues.ownStore == nil && elapsed - recent.at < Self.reuseLookMilliseconds
         if !isReused {
             guard let look = try? await look() else { return .drain }

@@ -4,16 +4,16 @@ internal import ReplayFormat
 internal import ReplayStore
 
 extension RegionReplay {
-    /// Entries that the region refused one after the other, with nothing delivered between them.
+    /// A run of entries that the region rejected, with no delivery between them.
     struct Refusals: Sendable {
         var count: UInt64
-        /// The last position that was parked with these entries.
+        /// The last position that was parked in this run.
         var through: UInt64
-        /// The number of dead letters that were settled before this count; if more are settled, the count starts again.
+        /// The total of retried and dropped dead letters at the time; if it changes, the run is counted again.
         var settled: UInt64
     }
 
-    /// Acts on a refusal: searches the refused entry of a batch, or counts an attempt for an entry that was sent alone.
+    /// Handles a rejected batch: bisects it to find the bad entry, or counts an attempt if it has only one entry.
     ///
     /// After the last attempt, it pauses the replay or parks the entry, as the settings say.
     func refused(
@@ -32,12 +32,13 @@ extension RegionReplay {
         if batch.first > progress.suspectThrough { progress.acceptsOthers = false }
         progress.suspectThrough = batch.through
         guard batch.entries.count == 1 else {
-            // The search does not reduce the pace, and needs no waits: the attempts only count after it.
+            // The search needs no backoff and does not reduce the pace. Attempts count only once the entry is isolated.
             progress.pace.refused()
             return wait(&progress, atMost: 0, after: reason)
         }
         if progress.acceptsOthers {
-            // The region works, so the entry is at fault. Long waits would only delay the entries behind it.
+            // The region accepts other entries, so this one is at fault. A long backoff would only delay those behind
+            // it.
             progress.pace.refused()
             wait(&progress, atMost: progress.pace.quickBackoffMilliseconds(after: 1), after: reason)
         } else {
@@ -65,7 +66,7 @@ extension RegionReplay {
         try await queues.execute(.setAttempts(region, at: place, attempts))
     }
 
-    /// The number of entries parked in a row after which the region itself is taken to be at fault.
+    /// The circuit breaker's threshold: after this many consecutive dead letters, the region is presumed at fault.
     ///
     /// Typical causes are an expired token and a wrong address. The replay is then paused. After a resume, it continues
     /// to park refused entries, and pauses again only after ten times as many.
@@ -73,7 +74,7 @@ extension RegionReplay {
 
     /// Pauses the replay if the region seems to refuse every entry, including the batch that is about to be parked.
     ///
-    /// The number of refusals in a row is read from the dead letters before the cursor, so that it survives a restart.
+    /// The length of the run is derived from the dead letters just before the head, so that it survives a restart.
     private func pauseWhereAllIsRefused(
         _ batch: ReplayBatch,
         _ settled: UInt64,

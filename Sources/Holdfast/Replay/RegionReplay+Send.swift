@@ -20,7 +20,7 @@ extension RegionReplay {
         try await conclude(attempt, batch, look, &progress)
     }
 
-    /// Runs `body`, which sends the batch.
+    /// Runs and times one send attempt; `body` performs the send.
     func attempt(
         _ batch: ReplayBatch,
         _ look: Look,
@@ -35,7 +35,7 @@ extension RegionReplay {
         return Attempt(outcome: outcome, started: started, milliseconds: elapsed - started)
     }
 
-    /// Acknowledges the batch of an attempt, or prepares the next attempt.
+    /// Handles the outcome of an attempt: acknowledges the batch, or prepares the retry.
     func conclude(_ attempt: Attempt, _ batch: ReplayBatch, _ look: Look, _ progress: inout Progress)
         async throws(HoldfastError)
     {
@@ -68,7 +68,7 @@ extension RegionReplay {
         }
     }
 
-    /// Notes that a send begins, and returns its time.
+    /// Records the start of a send, and returns the current time.
     func begin(_ batch: ReplayBatch, _ progress: inout Progress) -> Int64 {
         let count = batch.entries.count
         let repeated =
@@ -81,7 +81,9 @@ extension RegionReplay {
         return now
     }
 
-    /// Returns a function that returns when the region is back, because a send that began before can hang long after.
+    /// Returns a function that waits until the region recovers from an outage.
+    ///
+    /// A send that began during the outage can hang long after it, so the caller then cancels the send and retries.
     func interruption(_ progress: inout Progress) -> (@Sendable () async -> Void)? {
         let (region, heartbeats) = (region, queues.heartbeats)
         let known = heartbeats.version(of: region)
@@ -92,9 +94,9 @@ extension RegionReplay {
 
     // MARK: Success
 
-    /// Acknowledges a delivered batch, and repeats that until the store accepts it.
+    /// Acknowledges a delivered batch, and retries until the store accepts the acknowledgement.
     ///
-    /// So an error of the store does not cause the region to get the same batch again.
+    /// Retrying here keeps a store error from causing a redelivery of the batch.
     func acknowledge(_ batch: ReplayBatch, _ progress: inout Progress) async throws(HoldfastError) {
         while true {
             do throws(HoldfastError) {
@@ -111,7 +113,7 @@ extension RegionReplay {
         }
     }
 
-    /// Notes that a batch was delivered and acknowledged.
+    /// Records that a batch was delivered and acknowledged.
     func delivered(_ batch: ReplayBatch, _ attempt: Attempt, _ progress: inout Progress) async {
         let milliseconds = attempt.milliseconds
         probes?.heard()
@@ -127,7 +129,7 @@ extension RegionReplay {
         status.withLock { ($0.lastDeliveredAt, $0.lastError) = (now, nil) }
     }
 
-    /// Adds delivered entries to the moving average of the speed.
+    /// Adds delivered entries to the moving average of the throughput.
     ///
     /// If the queue was not empty, the time counts from the end of the previous batch. It includes the delay by the
     /// rate limits.
@@ -143,7 +145,7 @@ extension RegionReplay {
 
     // MARK: Failure
 
-    /// Notes that the region took no batch: adapts the pace, and begins a wait.
+    /// Handles an unavailable region: updates congestion control, and starts the backoff.
     private func missed(_ unavailable: RegionUnavailable, isLate: Bool, _ progress: inout Progress) {
         let isOverloaded = unavailable.retryAfterMilliseconds != nil
         if unavailable.isUnreachable {
@@ -152,18 +154,19 @@ extension RegionReplay {
             progress.pace.failed(at: elapsed, isOverloaded: isOverloaded)
         }
         var most = progress.pace.backoffMaxMilliseconds
-        // A quick failure is no load for the region, and often only an attempt can show that the region is back.
+        // Cap the backoff after a fast failure. Such an attempt puts no load on the region, and is often the only way
+        // to find out that it has recovered.
         if !isLate, !isOverloaded {
             most = min(most, Self.attemptEveryMilliseconds, max(1, queues.suspectAfterMilliseconds / 4))
         }
         wait(&progress, atMost: most, after: unavailable.description, unavailable)
-        // An overloaded region sends heartbeats during a send too, so only later ones count.
+        // An overloaded region sends heartbeats during a send too, so only later ones may end the backoff.
         if !unavailable.isUnreachable { progress.heartbeats = queues.heartbeats.version(of: region) }
-        // Ask again last, so that the answer to this probe counts.
+        // Trigger the probe last, so that its response counts as a new heartbeat.
         probes?.failed()
     }
 
-    /// Begins a random wait after a failed send, and reports the failure.
+    /// Starts a jittered backoff after a failed send, and reports the failure.
     func wait(
         _ progress: inout Progress,
         atMost most: Int64,
@@ -174,8 +177,8 @@ extension RegionReplay {
         progress.wait.begin(Int64.random(in: 0...most), for: unavailable, at: now)
         metrics.failed()
         status.withLock { $0.lastError = reason }
-        // A region can be down for hours, or fail at every third request. So log only the failures 1, 2, 4, 8 and so on
-        // in a row, and each of these numbers once a minute.
+        // A region can be down for hours, or fail every third request. So log only the 1st, 2nd, 4th, 8th and so on of
+        // consecutive failures, and each of those at most once a minute.
         let failures = progress.pace.failures
         if now - progress.logged.at >= Self.logEveryMilliseconds { progress.logged.failures = 0 }
         guard failures.nonzeroBitCount == 1, failures > progress.logged.failures else { return }

@@ -4,12 +4,12 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-// How the replay talks to a region's database if the deployment has a write-ahead log.
+// The replay's side of write-ahead replication: delivering entries, and probing and claiming a region's database.
 
 extension RegionReplay {
     /// The interval between two probes of a database, which bounds how long a restored one goes unnoticed.
     private static let probeMilliseconds: Int64 = 1000
-    /// The interval between two claims, while all writes wait for the reset.
+    /// The interval between claim attempts; it is short because all writes are blocked during a reset.
     private static let claimMilliseconds: Int64 = 200
     private static let responseMilliseconds: Int64 = 5000
 
@@ -57,7 +57,7 @@ extension RegionReplay {
             let claim = WALDelivery.Content.claim(replacing: read.log, deployment: wal.deployment)
             cursor = try await exchange(WALDelivery(to: region, log: wal.id, claim))?.cursor
         }
-        // Report an unchanged cursor only if the reset may have stopped waiting because a region was removed.
+        // Report an unchanged cursor only if that may complete the reset, because an awaited region was removed.
         let regions = queues.regions
         let isComplete =
             wal.deployment == 0 && regions.allSatisfy { wal.cursors[$0] != nil || wal.skipped.contains($0) }
@@ -105,7 +105,7 @@ extension RegionReplay {
             response.fits
             ? through != nil || isMarked
             : !isMarked || response.cursor != wal.cursors[region] || look.isPrimary
-        // The head may just have moved on since this task read it, so only the store can decide whether it went back.
+        // The head may have advanced since this task read it, so only the store can decide whether it was rolled back.
         let isAhead = response.cursor.log == wal.id && response.cursor.position.index > wal.head?.index ?? 0
         if !response.fits {
             var seen = wal

@@ -5,12 +5,12 @@ internal import ReplayFormat
 internal import ReplayStore
 internal import Synchronization
 
-/// Sends the queue of one region, in one task.
+/// The replay loop of one region: a single task that reads batches from the queue, sends them and acknowledges them.
 final class RegionReplay: Sendable {
     let queues: any ReplayQueues
     let region: RegionID
     let send: ReplaySend
-    /// Asks whether the region is there; nil if the sink is a closure.
+    /// The liveness probes of the region; nil if the sink is a closure.
     let probes: ReplayProbes?
     /// Negotiates with the receiver, and exchanges the messages of a write-ahead log; nil if the sink is a closure.
     let target: (any ReplayTarget)?
@@ -20,7 +20,7 @@ final class RegionReplay: Sendable {
     let declines = LogThrottle()
     let metrics: ReplayMetrics
     let status: Lock<ReplayStatus>
-    /// Whether a person or a program wants the next send without a wait.
+    /// Set by ``retryNow()`` to skip the current backoff.
     let isRetryWanted = Atomic(false)
     private let stop: QueueSignal
 
@@ -50,11 +50,11 @@ final class RegionReplay: Sendable {
     struct Progress {
         var pace: CongestionControl
         var tuning = LinkTuning()
-        /// The number of failed sends of the entries at the cursor, including those that count towards no limit.
+        /// The number of failed sends of the entries at the head, including those that do not count towards a limit.
         var attempts: UInt32 = 0
-        /// The cursor at the time when ``attempts`` was counted.
+        /// The head position to which ``attempts`` refers.
         var attemptsAt: UInt64 = 0
-        /// The region refuses an entry at or before this position.
+        /// The upper bound of the binary search: the region rejects an entry at or before this position.
         var suspectThrough: UInt64 = 0
         /// Whether the region has accepted other entries of the same batch since, so that the entry is at fault.
         var acceptsOthers = false
@@ -64,17 +64,17 @@ final class RegionReplay: Sendable {
         ///
         /// They are read again when the queue's counters differ from `counters`.
         var parked: (counters: [UInt64], keys: Set<[UInt8]>)?
-        /// The refusals in a row up to the last parked entry; nil if they must be read from the store.
+        /// The run of rejections up to the last parked entry; nil if it must be read from the store.
         var refusals: Refusals?
-        /// The wait after a failed send.
+        /// The backoff after a failed send.
         var wait = ReplayWait()
-        /// The number of the region's heartbeats that are known; a later one can end the wait.
+        /// The number of heartbeats seen so far; a newer one can end the backoff.
         var heartbeats: UInt64 = 0
         /// The number of the queue that this state belongs to.
         var queue: UInt32?
         /// Whether the region has left the deployment.
         var isAway = false
-        /// The last failure in the log: its number in the row, and when it was logged.
+        /// The last failure that was logged: its count of consecutive failures, and the time.
         var logged: (failures: UInt32, at: Int64) = (0, 0)
         /// The end of the previous batch, including the delay by the rate limits; nil if the queue was empty or paused
         /// since.
@@ -90,7 +90,7 @@ final class RegionReplay: Sendable {
         var settings: ReplaySettings
         /// The write-ahead log in the same snapshot; nil if the deployment has none.
         var wal: WALState?
-        /// Whether the region is the primary; only set if it needs a resync of a write-ahead log.
+        /// Whether the region is the primary; set only with a write-ahead log, if the region needs a resync.
         var isPrimary = false
     }
 
@@ -100,7 +100,7 @@ final class RegionReplay: Sendable {
     /// Claims the queue, so that no other service replays it.
     func claim() throws(HoldfastError) -> QueueClaim? { try queues.ownStore?.claimQueue(region) }
 
-    /// Ends a wait after a failed send at once.
+    /// Ends the backoff after a failed send immediately.
     func retryNow() {
         isRetryWanted.store(true, ordering: .releasing)
         queues.heartbeats.wake(region)
@@ -111,12 +111,12 @@ final class RegionReplay: Sendable {
         await queues.withStoreReleased(.wait(milliseconds: .max)) { await queues.change(of: region, after: version) }
     }
 
-    /// Returns once the queue has changed since `version`, or after the time.
+    /// Returns once the queue has changed since `version`, or after `milliseconds`.
     func waitForChange(after version: UInt64, atMost milliseconds: Int64) async {
         await queues.signal.wait(for: region, after: version, atMost: milliseconds, by: time)
     }
 
-    /// Sends until the service ends; returns the error if the store has caused the end.
+    /// Sends until the service stops; returns the error if a fatal store error has ended the loop.
     func run(_ claim: QueueClaim?) async -> HoldfastError? {
         defer { withExtendedLifetime(claim) {} }
         queues.board.show(status, of: region)
@@ -149,7 +149,7 @@ final class RegionReplay: Sendable {
         return nil
     }
 
-    /// Waits after an error of the store; the region is not at fault, so the pace stays the same.
+    /// Backs off after a store error; the region is not at fault, so congestion control is unaffected.
     func waitOut(_ error: HoldfastError, _ progress: inout Progress) async {
         let troubles = status.withLock { status in
             status.storeError = error
@@ -169,10 +169,10 @@ final class RegionReplay: Sendable {
         while !isEnding, end > elapsed { await doze(end - elapsed) }
     }
 
-    /// Clears the error of the store after it has worked again.
+    /// Clears the recorded store error after a successful operation.
     func storeWorks() { status.withLock { ($0.storeError, $0.storeFailures) = (nil, 0) } }
 
-    /// Reads the queue, and then waits or sends a batch.
+    /// Runs one iteration: takes a snapshot of the queue, and then waits or sends.
     private func step(_ progress: inout Progress, _ claim: UInt64) async throws(HoldfastError) {
         let look = try await look()
         // Check again, because a shutdown wakes only tasks that are already waiting.
@@ -213,7 +213,7 @@ final class RegionReplay: Sendable {
         // One entry is enough to find out whether a diverged database has been replaced.
         if look.wal != nil, look.row.needsResync { allowance.entries = 1 }
         if isSearching(look, progress) {
-            // Send half of the suspected entries: a binary search for the refused one.
+            // Binary search for the rejected entry: send the first half of the candidates.
             let suspects = Int(progress.suspectThrough - look.row.headPosition + 1)
             allowance.entries = min(allowance.entries, max(1, suspects / 2))
         }
@@ -221,7 +221,7 @@ final class RegionReplay: Sendable {
             try await !parkFollowers(&reading.head, look.settings, &progress)
         else { return }
         if isSearching(look, progress), look.row.hasGaps {
-            // With gaps, positions overestimate the suspects, so halve the positions themselves.
+            // With gaps, the position range overestimates the number of candidates, so bisect the range itself.
             let (first, through) = (reading.head.entries.firstPosition, progress.suspectThrough)
             let last = first + (through - min(through, first)) / 2
             reading.head.entries = reading.head.entries.prefix { $0.position <= last }
@@ -265,7 +265,7 @@ final class RegionReplay: Sendable {
         log(.notice, "The pause of the replay has ended", [:])
     }
 
-    /// Whether the wait after a failed send still lasts, in spite of new heartbeats and ``retryNow()``.
+    /// Whether the backoff is still in effect, after taking new heartbeats and ``retryNow()`` into account.
     private func isWaiting(_ progress: inout Progress) -> Bool {
         guard progress.wait.end > elapsed else { return false }
         let heartbeats = queues.heartbeats.version(of: region)
@@ -278,7 +278,7 @@ final class RegionReplay: Sendable {
         return progress.wait.end > elapsed
     }
 
-    /// Waits for a part of the time, or for the next heartbeat if one can end the wait; the store is not used meanwhile.
+    /// Sleeps for at most one polling interval, without using the store; with `known`, a newer heartbeat ends it early.
     private func sleep(_ milliseconds: Int64, afterHeartbeat known: UInt64? = nil) async {
         await queues.withStoreReleased(.wait(milliseconds: milliseconds)) {
             guard let known else { return await doze(milliseconds) }
@@ -287,7 +287,7 @@ final class RegionReplay: Sendable {
         }
     }
 
-    /// Waits for a part of the time, because the settings may change meanwhile.
+    /// Sleeps for at most one polling interval, so that the caller notices changed settings.
     private func doze(_ milliseconds: Int64) async {
         // Ignore a cancellation: the callers check for it.
         try? await time.sleep(milliseconds: min(milliseconds, Self.lookEveryMilliseconds))

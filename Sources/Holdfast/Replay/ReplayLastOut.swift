@@ -1,17 +1,17 @@
 internal import Platform
 
-/// Makes the service that ends last close the controller at a graceful shutdown.
+/// A reference count that lets the last service to stop close the controller during a graceful shutdown.
 ///
-/// swift-service-lifecycle ends services one after the other. If the controller ends first, a ``ReplayService`` still
-/// needs the open store to acknowledge the batch that is under way.
+/// swift-service-lifecycle stops services one after the other. If the controller stops first, a ``ReplayService`` still
+/// needs the open store to acknowledge the batch in flight.
 struct LastOut: Sendable {
-    /// `isLeft`: Whether the controller has ended, and left its store open.
+    /// `isLeft`: Whether the controller has stopped and left its store open.
     private let users = Lock((services: 0, isLeft: false))
 
-    /// Notes that a service sends from the controller.
+    /// Registers a replay service that uses the controller.
     func enter() { users.withLock { $0.services += 1 } }
 
-    /// Notes that a service has ended; true if it was the last one, and must close the controller.
+    /// Unregisters a service; true if it was the last user, and must close the controller.
     func leave() -> Bool {
         users.withLock { users in
             users.services -= 1

@@ -2,12 +2,12 @@ internal import Platform
 internal import RegionFailover
 internal import ReplayStore
 
-/// Asks one region again and again whether its server is there, while no batch is delivered.
+/// Periodically probes the liveness of one region while no batches are being delivered.
 ///
-/// The answers are heartbeats. The first one after an outage also ends a send that began while the region was away.
+/// Each response counts as a heartbeat. The first one after an outage also cancels a send that began during the outage.
 final class ReplayProbes: Sendable {
     private struct State: Sendable {
-        /// When the region last answered a probe or received a batch; nil before the first time.
+        /// When the region last responded to a probe or received a batch; nil before the first time.
         var heardAt: Int64?
         /// Whether a probe or a send has failed since.
         var hasFailed = false
@@ -25,9 +25,9 @@ final class ReplayProbes: Sendable {
     /// The interval after a failure, and the shortest interval for a short `suspectAfterMilliseconds`.
     private static let retryMilliseconds: Int64 = 250
     private static let shortestMilliseconds: Int64 = 100
-    /// The longest time for an answer.
+    /// The timeout of a probe.
     private static let answerMilliseconds: Int64 = 5000
-    /// A region that should have answered this long ago was away.
+    /// A region whose response is overdue by more than this is considered to have had an outage.
     private static let awayMilliseconds: Int64 = 2000
 
     init(_ queues: any ReplayQueues, _ region: RegionID, _ probe: @escaping @Sendable () async throws -> Void) {
@@ -36,7 +36,7 @@ final class ReplayProbes: Sendable {
 
     private var usualMilliseconds: Int64 { max(Self.shortestMilliseconds, queues.suspectAfterMilliseconds / 4) }
 
-    /// Notes a sign of life; returns whether the region was away before.
+    /// Records a response from the region; returns whether it ends an outage.
     @discardableResult
     func heard() -> Bool {
         let (now, usual) = (queues.source.elapsedMilliseconds, usualMilliseconds)
@@ -46,7 +46,7 @@ final class ReplayProbes: Sendable {
         }
     }
 
-    /// Notes that a send has failed, so that the next probe comes soon.
+    /// Records that a send or probe has failed, so that the next probe comes sooner.
     func failed() {
         let isFirst = state.withLock { state in
             defer { state.hasFailed = true }
@@ -55,15 +55,15 @@ final class ReplayProbes: Sendable {
         if isFirst { failures.wake(region) }
     }
 
-    /// Returns a function that returns when the region comes back from an outage.
+    /// Returns a function that waits until the region next recovers from an outage.
     func nextReturn() -> @Sendable () async -> Void {
         let known = returns.version(of: region)
         return { [returns, region] in await returns.wait(for: region, after: known) }
     }
 
-    /// Asks until the task is cancelled.
+    /// Probes until the task is cancelled.
     ///
-    /// A new probe does not wait for the last one, because a request to a region that is away can hang for long.
+    /// Probes can overlap, because a request to an unreachable region can hang for a long time.
     func run() async {
         await withDiscardingTaskGroup { group in
             var askedAt: Int64?
@@ -77,7 +77,7 @@ final class ReplayProbes: Sendable {
                     askedAt = now
                 }
                 let left = passed >= interval ? interval : interval - passed
-                // Look again after a second, because the interval can be shortened meanwhile.
+                // Wake at least once a second, because the configured interval may be shortened meanwhile.
                 await failures.wait(for: region, after: version, atMost: min(left, 1000), by: queues.source)
             }
             group.cancelAll()

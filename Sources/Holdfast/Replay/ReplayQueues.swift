@@ -3,10 +3,10 @@ package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
 
-/// The queues that a ``ReplayService`` sends, and the way to change them.
+/// The interface through which a ``ReplayService`` reads and changes queues.
 ///
-/// They are in a standalone store of this process, in the store of a replica, which is changed through its log, or in the
-/// store of a service.
+/// The queues can be in a local store of this process, in a replica's store, which is changed through the replicated
+/// log, or in a store that another process has open.
 package protocol ReplayQueues: Sendable {
     /// The store with the queues; nil if another process can have it open.
     var ownStore: ReplayStore? { get }
@@ -22,10 +22,10 @@ package protocol ReplayQueues: Sendable {
     var now: Timestamp { get }
     /// The regions of the deployment.
     var regions: [RegionID] { get }
-    /// The silence after which a region is suspect.
+    /// How long a region may go without a heartbeat before it becomes suspect.
     var suspectAfterMilliseconds: Int64 { get }
 
-    /// Notes that a service begins to send; ``end()`` notes that it has ended.
+    /// Registers a replay service; ``end()`` unregisters it.
     func begin()
     func end() async
 
@@ -55,7 +55,7 @@ package protocol ReplayQueues: Sendable {
     /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
     func execute(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError) -> FailoverOutcome
 
-    /// Counts a delivery to a region, or its answer to a probe, as its heartbeat.
+    /// Counts a delivery to a region, or its response to a probe, as its heartbeat.
     func heard(from region: RegionID) async
 }
 
@@ -73,7 +73,7 @@ extension StoreQueues {
     package func read<Value: Sendable>(
         _ body: @escaping @Sendable (borrowing StoreView) throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
-        // Check this first: a store that has failed can still be read, but never wakes a task that waits for a change.
+        // Check this first: a poisoned store can still be read, but would never wake a task that waits for a change.
         try store.checkUsable()
         return try await store.read(body)
     }
@@ -106,7 +106,7 @@ extension ReplayQueues {
     }
 }
 
-/// A part of the replay that does not use the store.
+/// A phase of the replay that does not use the store.
 package enum ReplayPart: Sendable {
     /// A wait for this time, or until a queue changes.
     case wait(milliseconds: Int64)
@@ -114,7 +114,7 @@ package enum ReplayPart: Sendable {
     case send(hasFailed: Bool)
 }
 
-/// The queues of a standalone store.
+/// The queues of a local store.
 package struct LocalQueues: StoreQueues {
     let controller: RegionFailoverController
 
@@ -141,7 +141,7 @@ package struct LocalQueues: StoreQueues {
         _ command: FailoverCommand,
         adding puts: [Int]
     ) async throws(HoldfastError) -> FailoverOutcome {
-        // The response of a database can change the primary of a write-ahead log.
+        // With write-ahead replication, a database's response can trigger a failover, so name the cause.
         try await controller.execute(command, adding: puts, by: "the write-ahead log")
     }
 

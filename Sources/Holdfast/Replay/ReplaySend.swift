@@ -13,12 +13,12 @@ struct ReplaySend: Sendable {
         case declined(BatchDeclined)
         /// The region's address is wrong; a retry does not help.
         case misdirected(String)
-        /// The region may be back, so the send was cancelled to begin again.
+        /// The region may be back, so the send was cancelled in order to retry it.
         case interrupted
         /// The service is ending, and the batch stays queued.
         case givenBack
 
-        /// Why the region has not taken the send; nil if it has, or the send was cancelled.
+        /// Why the send failed; nil if it succeeded or was cancelled.
         var failure: String? {
             switch self {
             case .refused(let reason), .misdirected(let reason): reason
@@ -103,7 +103,7 @@ struct ReplaySend: Sendable {
         return .refused("\(error)")
     }
 
-    /// Waits for a time; false if the task was cancelled before.
+    /// Sleeps; returns false if the task was cancelled first.
     private func sleep(_ milliseconds: Int64) async -> Bool {
         (try? await time.sleep(milliseconds: milliseconds)) != nil
     }

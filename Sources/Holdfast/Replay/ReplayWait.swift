@@ -1,10 +1,10 @@
 internal import ReplayStore
 
-/// The wait between a failed send and the next one, which a heartbeat of the region or a person can end early.
+/// The backoff between a failed send and the next attempt, which a heartbeat or an explicit retry can end early.
 ///
-/// A heartbeat ends no wait that the region itself asked for, and none after a refusal: early attempts would only use
-/// up ``ReplaySettings/attemptsMax``. An overloaded region may send heartbeats all the time, so they end its waits less
-/// and less often.
+/// A heartbeat never shortens a delay that the region requested. Nor does it shorten the backoff after a rejection,
+/// because early attempts would only use up ``ReplaySettings/attemptsMax``. An overloaded region may keep sending
+/// heartbeats, so the minimum delay doubles each time that one ends a backoff.
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
 struct ReplayWait: Sendable {
@@ -12,7 +12,7 @@ struct ReplayWait: Sendable {
     private(set) var end: Int64 = 0
     /// Whether the last wait was ended early.
     private(set) var isShortened = false
-    /// The earliest end after a heartbeat.
+    /// The earliest time to which a heartbeat can shorten the wait.
     private var endAfterHeartbeat: Int64 = .max
     /// The number of waits that heartbeats have ended since the last successful send.
     private var heartbeats = 0
@@ -22,7 +22,7 @@ struct ReplayWait: Sendable {
     /// The shortest time between two attempts that are due to heartbeats, in milliseconds.
     private static let heartbeatWait: Int64 = 1000
 
-    /// Begins a wait, for a region that was unavailable or, with nil, after a refusal.
+    /// Starts a backoff; `unavailable` is nil after a rejection.
     mutating func begin(_ milliseconds: Int64, for unavailable: RegionUnavailable?, at now: Int64) {
         let asked = min(max(0, unavailable?.retryAfterMilliseconds ?? 0), Self.askedMax)
         (end, endAfterHeartbeat, isShortened) = (now + max(milliseconds, asked), .max, false)
@@ -31,7 +31,7 @@ struct ReplayWait: Sendable {
         endAfterHeartbeat = now + max(asked, heartbeats == 0 ? 0 : Self.heartbeatWait << Int64(doublings))
     }
 
-    /// Notes a heartbeat of the region.
+    /// Shortens the backoff after a heartbeat from the region, if that is allowed.
     mutating func heard() {
         guard endAfterHeartbeat < end else { return }
         end = endAfterHeartbeat
@@ -42,6 +42,6 @@ struct ReplayWait: Sendable {
     /// Ends the wait at once.
     mutating func skip() { (end, isShortened) = (0, true) }
 
-    /// Notes a successful send.
+    /// Resets the backoff after a successful send.
     mutating func succeeded() { self = ReplayWait() }
 }

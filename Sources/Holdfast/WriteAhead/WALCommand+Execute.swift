@@ -2,7 +2,7 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-// The store's side of write-ahead replication. Like every command, these must have the same effect on all replicas.
+// The store's side of write-ahead replication. Like every command, these must be deterministic.
 
 extension WALCommand {
     /// Executes the command; the outcome of an append is the current fence.
@@ -49,7 +49,7 @@ extension StoreTransaction {
         guard append.log == wal.id else { throw .otherLog(append.region) }
         guard append.base == head else { throw .notAtHead(append, head) }
         guard append.fence == wal.fence else { throw .staleFence(current: wal.fence) }
-        // The sender gets the entries too: it needs them if its transaction does not commit.
+        // Queue the entries for the sender too: it needs them if its own transaction fails to commit.
         if !frames.isEmpty {
             _ = try self.append(try appendCall(frames, to: regions, ifEpoch: nil, now: now), toWAL: true)
         }
@@ -62,7 +62,7 @@ extension StoreTransaction {
 
     // MARK: Responses
 
-    /// Acknowledges a batch, and sets or clears the region's resync mark (R6).
+    /// Acknowledges a batch, and sets or clears the region's resync flag (R6).
     fileprivate mutating func record(
         _ report: WALCommand.Report,
         of region: RegionID,
@@ -72,7 +72,7 @@ extension StoreTransaction {
         _ = try queue(region)
         // A response to a send from before a reset says nothing about the current log.
         guard report.log == wal.id, let head = wal.head else { return [] }
-        // A database commits only accepted entries, so one that is ahead proves that the store's files went back (R9).
+        // A database commits only accepted entries, so one that is ahead proves that the store was rolled back (R9).
         if report.cursor.log == wal.id, report.cursor.position.index > head.index {
             return try reset(wal, nonce: report.cursor.position.tag, now: now)
         }
@@ -86,7 +86,7 @@ extension StoreTransaction {
         next.cursors[region] = report.fits ? nil : report.cursor
         if next != wal { try store(next) }
         guard !report.fits, region == currentLead.region else { return events }
-        // R7. If no region can take over yet, the next refusal tries again.
+        // Replace a diverged primary (R7). If no region can take over yet, the next such report tries again.
         let failover = try decide(now: now) { (machine, pending) throws(FailoverError) in
             .events(try machine.replaceDivergedPrimary(pending: pending, now: now))
         }
@@ -95,20 +95,21 @@ extension StoreTransaction {
 
     // MARK: Resets
 
-    /// The first reset would drop the writes that an outbox has queued, so they must have been delivered.
+    /// Requires empty queues, because the first reset would discard any writes that an outbox has queued.
     fileprivate mutating func checkQueuesAreEmpty(now: Timestamp) throws(HoldfastError) {
         let queues = try summaries(now: now).sorted { $0.key < $1.key }
         guard let (region, queue) = queues.first(where: { $0.value.entries > 0 || $0.value.dead > 0 }) else { return }
         throw .undelivered(queue, of: region)
     }
 
-    /// Gives the log a new ID, and forgets its head, the queues and the marks (R9).
+    /// Starts a reset: gives the log a new ID, and clears its head, the queues and the resync flags (R9).
     fileprivate mutating func reset(_ old: WALState, nonce: UInt64, now: Timestamp) throws(HoldfastError)
         -> [FailoverEvent]
     {
         var wal = WALState(store: storeID)
-        // The ID is the incarnation of the entries, so it must grow. The time and the nonce keep it distinct from the IDs
-        // of other stores, including copies of this one. It fits a signed column of a database until the year 2109.
+        // The ID is the incarnation of the entries, so it must increase. The time and the nonce keep it distinct from
+        // the IDs of other stores, including copies of this one. It fits into a signed 64-bit column until the year
+        // 2109.
         let time = UInt64(max(0, now.milliseconds)) << Self.nonceBits
         wal.id = max(old.id, time) &+ 1 &+ nonce % (1 << Self.nonceBits)
         wal.deployment = old.deployment

@@ -2,13 +2,13 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// A change of a store's write-ahead log.
+/// A command that changes a store's write-ahead log.
 ///
-/// The rules R1 to R10 that the comments in this folder cite are in the article "Write-ahead replication".
+/// The rules R1 to R10 that the comments in this folder cite are defined in `Documentation/WriteAhead.md`.
 package enum WALCommand: Sendable, Hashable {
-    /// Switches the deployment to write-ahead replication, unless it uses that already.
+    /// Switches the deployment to write-ahead replication, unless it already uses it.
     ///
-    /// `nonce`: A random number for the log's ID, since replicas must not draw their own.
+    /// `nonce`: A random number for the log's ID, chosen by the proposer so that the command is deterministic.
     case start(nonce: UInt64)
     /// Begins a reset; with `ifLog`, only if the log still has that ID.
     case reset(ifLog: UInt64?, nonce: UInt64)
@@ -21,7 +21,7 @@ package enum WALCommand: Sendable, Hashable {
     /// Records a database's response to a probe or a batch.
     case report(RegionID, Report)
 
-    /// The conditions and the effect of an append.
+    /// The preconditions and the effect of an append.
     package struct Append: Sendable, Hashable {
         /// The sender.
         package var region: RegionID
@@ -31,9 +31,9 @@ package enum WALCommand: Sendable, Hashable {
         package var base: WALPosition
         /// The position of the last entry; `base` if there is none.
         package var head: WALPosition
-        /// The store's fence, as far as the sender knows it.
+        /// The sender's last known value of the fence, a counter that invalidates delayed appends (R10).
         package var fence: UInt64
-        /// Whether the sender is about to report a refused request, which requires a new fence.
+        /// Whether to increment the fence, because the sender is about to report a rejected request.
         package var raisesFence: Bool
 
         package init(

@@ -2,14 +2,14 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-// A database's side of the store's sends.
+// The receiving side: how a region's database handles messages from the store.
 
 extension WALConnection {
-    /// Handles a message of the store; throws if the database has failed, so that the store tries again later.
+    /// Handles a message from the store; throws if the database fails, so that the store retries later.
     func receive(_ delivery: WALDelivery) async throws -> WALResponse {
         guard delivery.region == region else { throw HoldfastError.wrongRecipient(delivery.region, actual: region) }
-        // Probes and the primary's own entries usually change nothing, and then need no lock. A refusal does need it:
-        // another process may be about to commit the missing entries.
+        // Fast path: probes and the primary's own entries usually change nothing, and need no lock. Reporting a
+        // mismatch does need the lock, because another process may be about to commit the missing entries.
         let committed = try await read()
         let (missing, fits) = delivery.compare(with: committed)
         if case .read = delivery.content { return WALResponse(committed, fits: fits) }

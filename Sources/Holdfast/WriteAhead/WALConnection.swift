@@ -3,9 +3,9 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// The application's dedicated connection, on which the writer and the receiver take turns.
+/// The application's dedicated database connection, to which the writer and the receiver have access one at a time.
 ///
-/// This type has all SQL of write-ahead replication, and the differences between SQLite and PostgreSQL.
+/// This type contains the SQL of write-ahead replication, and hides the differences between SQLite and PostgreSQL.
 final class WALConnection: Sendable {
     fileprivate enum Dialect: Sendable { case sqlite, postgres }
 
@@ -14,7 +14,7 @@ final class WALConnection: Sendable {
         var dialect: Dialect?
         /// Whether a ROLLBACK has failed, so that a transaction may still be open.
         var needsRollback = false
-        /// The index that the database had at the last read or commit, and when that was.
+        /// The cached applied index from the last read or commit, and when it was observed.
         var applied: (index: UInt64, at: Int64)?
     }
 
@@ -30,13 +30,13 @@ final class WALConnection: Sendable {
     private static let cursorColumn = "CAST(deployment AS TEXT) || ' ' || log || ' ' || log_index || ' ' || tag"
     /// How often a waiting reader polls for the commits of other processes.
     private static let pollMilliseconds: Int64 = 20
-    /// How long a reader trusts a known index; the database may have been restored since.
+    /// How long a reader may use the cached index; it expires because the database may have been restored.
     private static let trustMilliseconds: Int64 = 1000
 
     let region: RegionID
     fileprivate let query: RegionService.Query
     fileprivate let change: ReplicatedDatabase.Change
-    /// First come, first served, so that a busy writer cannot starve the queue.
+    /// A FIFO lock on the connection, so that a busy writer cannot starve the delivery of queued entries.
     private let turn = AsyncSemaphore(1)
     private let state = Lock(State())
     private let advanced = QueueSignal()
@@ -61,7 +61,7 @@ final class WALConnection: Sendable {
             let dialect = try await prepare()
             do {
                 _ = try await query("BEGIN")
-                // Starting with a write takes PostgreSQL's row lock and SQLite's write lock alike.
+                // An upsert as the first statement takes the row lock in PostgreSQL, and the write lock in SQLite.
                 let start = try await cursor(
                     from: """
                         INSERT INTO holdfast_position (id, deployment, log, log_index, tag) VALUES (1, 0, 0, 0, 0)
@@ -89,7 +89,7 @@ final class WALConnection: Sendable {
             let version = advanced.version(of: nil)
             let (known, now) = (state.withLock { $0.applied }, System.elapsedMilliseconds)
             var applied = known?.index ?? 0
-            // Readers share the last known index, because the connection is also needed for writing.
+            // Readers share the cached index, so that their polling does not compete with the writer.
             let ageMax = applied >= index ? Self.trustMilliseconds : Self.pollMilliseconds
             let left = max(0, milliseconds) - (now - start)
             if known.map({ now - $0.at >= ageMax }) ?? true {
@@ -120,7 +120,7 @@ final class WALConnection: Sendable {
         if before?.index != index { advanced.wakeAll() }
     }
 
-    /// Runs in a task of its own, because a driver may refuse the statements of a cancelled task.
+    /// Rolls back in a separate task, because a driver may reject statements from a cancelled one.
     private func rollBack() async -> Bool { await Task { [query] in (try? await query("ROLLBACK")) != nil }.value }
 
     // MARK: The tables
@@ -134,7 +134,7 @@ final class WALConnection: Sendable {
         }
         if let dialect = known.dialect { return dialect }
         let dialect: Dialect = try await query("SELECT CAST(1 = 1 AS TEXT)") == ["true"] ? .postgres : .sqlite
-        // Look first, since even CREATE TABLE IF NOT EXISTS needs a privilege that the service may lack.
+        // Check first, because even CREATE TABLE IF NOT EXISTS needs a privilege that the service may lack.
         for (table, statement) in zip(["holdfast_position", "holdfast_requests"], Self.schema) {
             if try await !hasTable(table, dialect) { _ = try await query(statement) }
         }
@@ -178,7 +178,7 @@ final class WALConnection: Sendable {
 
 /// An open transaction of a ``WALConnection``.
 struct WALTransaction {
-    /// The error for a failed write that has taken the whole transaction with it, as SQLite's `RAISE(ROLLBACK)` does.
+    /// The error for a failed write that aborted the whole transaction, as SQLite's `RAISE(ROLLBACK)` does.
     struct Aborted: Error, CustomStringConvertible {
         let entry: WALEntry
         let cause: any Error
@@ -229,14 +229,14 @@ struct WALTransaction {
         return refusal
     }
 
-    /// Those of the requests that have had their effect in this database, as the bytes of their IDs.
+    /// Returns the IDs, as bytes, of those requests that this database has already applied.
     func known(among requests: [String]) async throws -> Set<[UInt8]> {
         var rows: [String] = []
         for statement in RequestTable.lookups(requests) { rows += try await connection.query(statement) }
         return Set(rows.compactMap(RequestTable.bytes))
     }
 
-    /// Records the requests of applied entries.
+    /// Records the request IDs of applied entries in the deduplication table.
     func record(_ entries: [WALEntry]) async throws {
         for statement in RequestTable.claims(entries.map(\.write.clock)) { _ = try await connection.query(statement) }
     }

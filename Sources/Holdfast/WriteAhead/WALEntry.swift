@@ -21,7 +21,7 @@ struct WALEntry: Sendable {
     /// Creates the entry that follows a database's cursor.
     init(_ new: NewWrite, request: String, origin: RegionID, after cursor: DatabaseCursor) {
         parent = cursor.position
-        // Databases have only signed integers.
+        // The tag must fit into a signed 64-bit column.
         position = WALPosition(index: parent.index + 1, tag: UInt64.random(in: 1...UInt64(Int64.max)))
         write = OutstandingWrite(
             origin: origin,
@@ -35,7 +35,7 @@ struct WALEntry: Sendable {
         )
     }
 
-    /// Reads the entry in a write.
+    /// Decodes the entry from a queued write.
     init(_ write: OutstandingWrite) throws(HoldfastError) {
         let clock = write.clock
         guard write.sequence > 0, clock.count > Self.requestOffset, clock.starts(with: Self.clockPrefix) else {

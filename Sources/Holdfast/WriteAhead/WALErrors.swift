@@ -15,7 +15,7 @@ public struct DeferredConstraintViolation: Error, Sendable, Hashable, CustomStri
 }
 
 extension HoldfastError {
-    // MARK: Refusals of the store
+    // MARK: Errors from the store
 
     package static var noWAL: Self {
         Self(
@@ -80,8 +80,9 @@ extension HoldfastError {
         var error = Self(
             code: .replayPending,
             message:
-                "The database of region '\(append.region)' is at index \(append.base.index), which is not the head "
-                + "of the write-ahead log at index \(head.index). Nothing was queued. It has to catch up from its queue.",
+                "The database of region '\(append.region)' is at index \(append.base.index), which is not the head of "
+                + "the write-ahead log at index \(head.index). Nothing was queued. It must catch up from its "
+                + "queue.",
             region: append.region
         )
         error.count = head.index

@@ -10,14 +10,14 @@ struct WALDelivery: Sendable {
     enum Content: Sendable {
         /// Asks only for the cursor.
         case read
-        /// Replaces the ID of the database's log by compare-and-swap (R9).
+        /// Claims the database for a new log, with a compare-and-swap of its log ID (R9).
         case claim(replacing: UInt64, deployment: UInt64)
         /// Asks whether the database has reached the head of the log (R6).
         case probe(WALPosition)
         case entries([WALEntry])
     }
 
-    /// The recipient, so that a wrong address cannot make one database answer for two regions.
+    /// The intended recipient, so that a wrong address cannot make one database respond for two regions.
     var region: RegionID
     var log: UInt64
     var content: Content
@@ -104,7 +104,7 @@ extension WALPosition: JSONReadable {
 // MARK: - From the primary to the store
 
 extension ControllerLink {
-    /// Switches the deployment to write-ahead replication, unless it uses that already.
+    /// Switches the deployment to write-ahead replication, unless it already uses it.
     func startWAL() async throws { _ = try await ask(ControlMessage("wal-start"), expecting: "events", [JSON].self) }
 
     /// Appends entries to the write-ahead log, and returns the current fence.

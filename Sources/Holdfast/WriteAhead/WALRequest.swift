@@ -22,7 +22,7 @@ final class WALRequest: Sendable {
     var attempts: Int { state.withLock { $0.attempts } }
     var isAbandoned: Bool { state.withLock { $0.isAbandoned } }
 
-    /// The error with which the request has aborted a whole transaction; it is refused instead of being run again.
+    /// The error with which this request aborted a whole transaction; if set, the request is rejected, not rerun.
     var abortError: (any Error)? {
         get { state.withLock { $0.abortError } }
         set { state.withLock { $0.abortError = newValue } }
@@ -41,7 +41,7 @@ final class WALRequest: Sendable {
         finished.end()
     }
 
-    /// Waits for the result; after nil, no further attempt begins.
+    /// Waits for the result; nil on a timeout or cancellation, after which no further attempt starts.
     func result(within milliseconds: Int64) async -> Result<UInt64, any Error>? {
         await finished.wait(for: nil, after: 0, atMost: milliseconds)
         return state.withLock { state in

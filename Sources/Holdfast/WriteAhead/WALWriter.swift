@@ -4,8 +4,9 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-/// Runs the requests of the primary with group commit: all that arrive during a round trip to the store share the next
-/// transaction.
+/// Runs the primary's requests with group commit.
+///
+/// All requests that arrive during one round trip to the store share the next database transaction and append.
 final class WALWriter: RegionWorker {
     /// The outcome of each request of a transaction, by the bytes of its ID.
     private typealias Results = [[UInt8]: Result<UInt64, any Error>]
@@ -15,11 +16,11 @@ final class WALWriter: RegionWorker {
         /// Whether the store is known to use write-ahead replication.
         var isStarted = false
         var fence: UInt64 = 0
-        /// The most requests in a transaction; lowered if a queue's limits can never hold that many.
+        /// The maximum number of requests per transaction; reduced if a batch can never fit into a queue.
         var requestsMax = 4096
     }
 
-    /// The most bytes of a transaction; a larger write goes alone.
+    /// The maximum size of a transaction; a larger write gets a transaction of its own.
     private static let bytesMax = 4 << 20
     private static let retryMilliseconds: Int64 = 100
     private static let catchUpMilliseconds: Int64 = 1000
@@ -38,7 +39,7 @@ final class WALWriter: RegionWorker {
 
     private var region: RegionID { connection.region }
 
-    /// A request is in the log before it is confirmed, so nothing is left to hand over.
+    /// Always true: a request is in the log before it is confirmed, so a switchover has nothing to wait for.
     func isDrained() -> Bool { true }
 
     /// Queues a request, and waits for its outcome.
@@ -65,7 +66,7 @@ final class WALWriter: RegionWorker {
             var batch: [WALRequest] = []
             do {
                 if !progress.isStarted {
-                    // Check the database first: starting the log shuts out the programs that still use an outbox.
+                    // Check the database first: starting the log locks out the processes that still use an outbox.
                     _ = try await connection.read()
                     try await link.startWAL()
                     progress.isStarted = true
@@ -94,7 +95,7 @@ final class WALWriter: RegionWorker {
             }.count
             let batch = waiting.prefix(max(1, count))
             waiting.removeFirst(batch.count)
-            // More may be waiting behind a batch whose callers have all given up.
+            // Keep the loop awake: if every caller in this batch has given up, more requests may still be waiting.
             if !waiting.isEmpty { stop.wakeUps.wake(region) }
             return batch.filter { $0.beginAttempt() }
         }
@@ -108,8 +109,8 @@ final class WALWriter: RegionWorker {
             let start = transaction.cursor
             let (entries, results) = try await apply(batch, in: &transaction)
             try await transaction.record(entries)
-            // Even a transaction without entries appends. That proves that its repeated and refused requests were judged
-            // by the primary, against the latest state.
+            // Append even if there are no entries. The store's checks then prove that the duplicates and rejections in
+            // this batch were decided by the primary, against the latest state.
             var append = WALCommand.Append(
                 region: region,
                 log: start.log,
@@ -121,10 +122,12 @@ final class WALWriter: RegionWorker {
             do {
                 fence = try await link.append(append, entries)
             } catch let error as HoldfastError where error.code == .staleToken {
-                // Another process has refused a request, which may be one whose caller has given up here (R10).
+                // Another process has rejected a request. It may be the retry of one whose caller has given up here,
+                // and which must then not commit (R10).
                 fence = error.count ?? 0
                 guard !batch.contains(where: \.isAbandoned) else { throw error }
-                // Retry in this transaction: its lock on the position row keeps that process from raising the fence again.
+                // Retry in this transaction: its lock on the position row keeps that process from raising the fence
+                // again.
                 append.fence = fence
                 fence = try await link.append(append, entries)
             }
@@ -166,7 +169,7 @@ final class WALWriter: RegionWorker {
 
     // MARK: Failures
 
-    /// Ends the requests of a rolled-back transaction if a retry cannot help them, and otherwise queues them again.
+    /// Fails the requests of a rolled-back transaction if a retry cannot help, and otherwise requeues them.
     private func recover(from error: any Error, _ batch: [WALRequest], _ progress: inout Progress) async {
         let refusal = error as? HoldfastError
         if let refusal, batch.count > 1, refusal.neverFits || refusal.code == .tooLarge {
@@ -180,7 +183,7 @@ final class WALWriter: RegionWorker {
         if error is WALTransaction.Aborted || refusal?.code == .staleToken { return }
         // The store was replaced by a new one.
         if refusal?.code == .notConfigured { progress.isStarted = false }
-        // A new primary is usually a little behind. Leave the database to the queue until it has reached the head.
+        // A new primary usually lags a little. Keep the connection free for the replay until it has reached the head.
         if let refusal, refusal.code == .replayPending, !batch.isEmpty, let head = refusal.count,
             let applied = try? await connection.read().position.index, applied < head
         {
