@@ -54,7 +54,7 @@ import Testing
         #expect(try #require(try findings(receiver.store, "region eu").first).message.contains("is paused"))
         try receiver.store.run("region resume", "eu")
         let found = try #require(try findings(receiver.store, "region eu").first)
-        #expect(found.message == "The region has refused the write at position 1 3 times, and 5 entries wait.")
+        #expect(found.message == "The region has rejected the write at position 1 3 times, and 5 entries wait.")
         #expect(found.action.contains("holdfast region replay \(receiver.store.path) --region eu --attempts-max 5"))
     }
 

@@ -33,7 +33,7 @@ import Testing
         service.kill()
         try await poll { follow.errors.contains("in epoch 2, may be stale") }
         let next = try Service(opening: store.path)
-        try await poll { follow.errors.contains("The service answers again") }
+        try await poll { follow.errors.contains("The service is responding again") }
         #expect(try next.close())
     }
 }

@@ -86,7 +86,7 @@ import Testing
         let input = "[\(objects[0]),\(objects[1].replacing("k2", with: "k\"2")),\(objects[2])]"
         let outcome = try store.run("append", "--region", "eu", "--skip-malformed", input: input)
         #expect(outcome.status == 65 && outcome.errorOutput.contains("Line 1, object 2: "), "\(outcome.errorOutput)")
-        #expect(outcome.errorOutput.contains("Its line has more objects after it"), "\(outcome.errorOutput)")
+        #expect(outcome.errorOutput.contains("More objects follow on the same line"), "\(outcome.errorOutput)")
     }
 
     @Test("append reports an array that is truncated") func cutOff() throws {

@@ -11,9 +11,9 @@ import Testing
         (tool.standardOutput, tool.standardError) = (Pipe(), errorOutput)
         try tool.run()
         let waiting = String(decoding: errorOutput.fileHandleForReading.availableData, as: UTF8.self)
-        #expect(waiting.contains("as closing 1; it can have a lease for"), "\(waiting)")
+        #expect(waiting.contains("(closing 1); its last lease may be valid for"), "\(waiting)")
         #expect(
-            try store.run("region status", "--format", "table").output.contains("Closing 1: a failover is under way")
+            try store.run("region status", "--format", "table").output.contains("A failover is pending (closing 1)")
         )
         #expect(try store.run("region fail", "us", "--primary-is-off", "2").status == 1)
         #expect(try store.run("region fail", "us", "--primary-is-off", "1").output.contains(#""promoted":"eu""#))
@@ -23,7 +23,7 @@ import Testing
     @Test("a switchover that the old primary does not confirm is withdrawn") func unconfirmed() throws {
         let store = try ToolStore("--lease", "20ms")
         let outcome = try store.run("region switchover", "eu", "--within", "50ms")
-        #expect(outcome.status == 1 && outcome.errorOutput.contains("'us' goes on leading"), "\(outcome.errorOutput)")
+        #expect(outcome.status == 1 && outcome.errorOutput.contains("'us' remains the primary"), "\(outcome.errorOutput)")
         #expect(try store.run("region lease").output == #"{"leaseMs":20,"waitMs":25,"closing":null}"# + "\n")
     }
 

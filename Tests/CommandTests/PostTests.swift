@@ -111,7 +111,7 @@ import Testing
 
     @Test(
         "replay --post blames no write for the credentials or the path, and names the cause",
-        arguments: [("401", "credentials"), ("digest", "credentials"), ("404", "check its path")]
+        arguments: [("401", "credentials"), ("digest", "credentials"), ("404", "check the path")]
     )
     func misconfigured(path: String, cause: String) throws {
         try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")

@@ -90,8 +90,8 @@ import Testing
         #expect(try receiver.run("cat > /dev/null", "--once").status == 0)
         let retried = try store.run("dlq retry", "--region", "eu", "--all")
         #expect(retried.status == 0)
-        #expect(retried.errorOutput.contains("2 later writes have left the queue since"), "\(retried.errorOutput)")
-        #expect(retried.errorOutput.contains("'eu' now gets an older value"), "\(retried.errorOutput)")
+        #expect(retried.errorOutput.contains("2 later writes have already left the queue"), "\(retried.errorOutput)")
+        #expect(retried.errorOutput.contains("will overwrite it in 'eu'"), "\(retried.errorOutput)")
         // Here, nothing has left the queue.
         let other = try broken(["a", "b", "c", "d", "e"]).store.run("dlq retry", "--region", "eu", "--all")
         #expect(other.errorOutput.isEmpty, "\(other.errorOutput)")

@@ -82,7 +82,7 @@ import Testing
         var said = String(decoding: errorOutput.fileHandleForReading.availableData, as: UTF8.self)
         #expect(said.contains("Not up to date: There is no store here"))
         try FileManager.default.moveItem(atPath: other.path, toPath: store.path)
-        while !said.contains("The path has had another store since") {
+        while !said.contains("this path holds a different store") {
             said += String(decoding: errorOutput.fileHandleForReading.availableData, as: UTF8.self)
         }
         try output.fileHandleForReading.close()

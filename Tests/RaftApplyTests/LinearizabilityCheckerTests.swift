@@ -103,9 +103,9 @@ import Testing
         #expect(violation.partition == "eu" && violation.prefix == [0] && violation.blocking == [1])
         #expect(
             violation.description == """
-                partition eu: an order of 1 of 2 operations, and no further
+                partition eu: only 1 of 2 operations can be linearized
                 state: head position 1, next position 2, 1 entries
-                the last in order:
+                the last operations linearized:
                   client 0, 1-2: append [us/1/1] to eu -> 1 from position 1, duplicates []
                 none of these can be next:
                   client 1, 3-4: read eu -> head 1, next 1, 0 entries

@@ -82,7 +82,7 @@ import Testing
         try await controller.configure(Replicas.configuration)
 
         let absent = try #require(await error { try await hasty.raiseVersion() })
-        #expect(absent.code == .illegalTransition && absent.message.contains(/no report comes from (r\d, )*older/))
+        #expect(absent.code == .illegalTransition && absent.message.contains(/there is no report from (r\d, )*older/))
         let reporting = Task {
             var report = MemberReport(member: "older", syncedIndex: 0)
             while !Task.isCancelled {
@@ -99,7 +99,7 @@ import Testing
         try await until { try await log.members().contains(where: { $0.member == "r2" }) }
         try await log.forget(member: "r2")
         let unheard = try #require(await error { try await ReplicatedController(silent).raiseVersion() })
-        #expect(unheard.message.contains(/no report comes from (\w+, )*r2/), "\(unheard)")
+        #expect(unheard.message.contains(/there is no report from (\w+, )*r2/), "\(unheard)")
         await replicas.stop("r2")
         reporting.cancel()
         await reporting.value

@@ -211,7 +211,7 @@ private enum Kept {
                 try await AppliedLedger.open(at: path, mapSizeBytes: 1 << 30)
             }
             #expect(error?.code == .formatTooNew)
-            #expect(error?.message.contains("Use a newer one") == true)
+            #expect(error?.message.contains("Upgrade Holdfast") == true)
             return
         }
         let ledger = try await AppliedLedger.open(at: path, mapSizeBytes: 1 << 30)

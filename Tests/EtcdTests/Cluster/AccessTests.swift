@@ -93,7 +93,7 @@ struct AccessTests {
         }
         let all = cluster.options
         let good = try await status(all)
-        #expect(good.status == 0 && good.output.contains("r0 answers"), "\(good.errorOutput)")
+        #expect(good.status == 0 && good.output.contains("Status from r0"), "\(good.errorOutput)")
         for (options, word) in [
             (all[..<0], "--http-authority"), (all[..<2], "--http-certificate"), (all[..<6], "Bearer TOKEN"),
         ] {

@@ -60,7 +60,7 @@ struct AlertTests {
         try await cluster.ask(0, "GET", "/state")
         #expect(try await wait(cluster, "/metrics") { _ in true }.contains("holdfast_log_reachable 0\n"))
         let problem = try #require(try await problems(cluster).first)
-        #expect(problem.problem.hasPrefix("etcd takes no writes: each change is refused"), "\(problem)")
+        #expect(problem.problem.hasPrefix("etcd is rejecting writes, so all changes fail"), "\(problem)")
         #expect(cluster.nodes[0].log.contains("etcd takes no writes"))
 
         // With a larger quota, the advised command ends the alarm.
@@ -93,7 +93,7 @@ struct AlertTests {
             for region in ["us", "eu"] { try await cluster.ask(0, "POST", "/heartbeat?region=\(region)") }
         }
         try await cluster.ask(0, "POST", "/fail?region=us")
-        let line = "Region 'eu' leads now, in place of 'us': epoch 2; writes that it lacks: 0 queued, 0 dead letters; "
+        let line = "Region 'eu' is now the primary, replacing 'us': epoch 2; missing writes: 0 queued, 0 dead letters; "
         #expect(cluster.nodes[0].log.contains(line + "decided by POST /fail from 127.0.0.1"))
         try await cluster.ask(0, "POST", "/heartbeat?region=us")
         try await wait(cluster, "/metrics") { $0.contains(#"holdfast_awaits_readmission{region="us"} 1"#) }
@@ -102,9 +102,9 @@ struct AlertTests {
         try await cluster.ask(0, "POST", "/append?region=us", lines)
         let grown = try await wait(cluster, "/metrics") { _ in true }
         #expect(grown.contains(#"holdfast_queue_growth{region="us"} 5"#), "\(grown)")
-        let found = try await problems(cluster).first { $0.problem.hasPrefix("us answers again after a failover") }
+        let found = try await problems(cluster).first { $0.problem.hasPrefix("us is responding again after a failover") }
         let problem = try #require(found)
-        #expect(problem.problem.contains("5 writes are still on their way to it"), "\(problem)")
+        #expect(problem.problem.contains("5 writes are still queued for it"), "\(problem)")
         try await follow(problem)
         let state = try await wait(cluster, "/state") { _ in true }
         #expect(state.contains(#""region":"us","role":"secondary","state":"healthy""#), "\(state)")

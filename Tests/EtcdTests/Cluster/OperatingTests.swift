@@ -72,7 +72,7 @@ struct OperatingTests {
             program: Tool.path("holdfast-node")
         )
         #expect(table.status == 0)
-        #expect(table.output.contains("eu refuses position 2 (us/1/2), and 2 writes wait"))
+        #expect(table.output.contains("eu refuses position 2 (us/1/2), with 2 writes queued"))
         #expect(table.output.contains(#"no\u{1b}[2J\u{a}critical"#))
         #expect(!table.output.contains("\u{1B}"))
 
@@ -221,7 +221,7 @@ struct OperatingTests {
         #expect(other.ended() == .exited(75))
         #expect(
             other.log.contains(
-                "Another process runs a replica with the name 'r0'; its HTTP API is at http://127.0.0.1:"
+                "Another process is already running the replica 'r0', with its HTTP API at http://127.0.0.1:"
             )
         )
         #expect(try await text(cluster, "GET", "/health").hasPrefix("good"))
@@ -298,7 +298,7 @@ struct OperatingTests {
         }
         let status = try Tool.run(["status", "--node", "127.0.0.1:1"], program: Tool.path("holdfast-node"))
         #expect(status.status == 69)
-        #expect(status.errorOutput.contains("http://127.0.0.1:1 does not answer"))
+        #expect(status.errorOutput.contains("http://127.0.0.1:1 did not respond"))
     }
 }
 #endif

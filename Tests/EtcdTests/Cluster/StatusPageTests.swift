@@ -73,7 +73,7 @@ import Testing
             #expect(view.primary == "constructor" && view.fits && !view.hasForeignFiles)
             #expect(view.tags.contains("polyline") && view.tags.isDisjoint(with: ["img", "b"]))
             for text in [
-                "Paused: \(markup)", "toString", long, "Lacks 1 write", "Length 1", "Sends fail (refused",
+                "Paused: \(markup)", "toString", long, "1 write queued", "Length 1", "Delivery is failing (refused",
                 "failed send",
             ] {
                 #expect(view.text.contains(text), "\(view.text)")

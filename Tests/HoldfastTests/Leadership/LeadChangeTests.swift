@@ -17,7 +17,7 @@ import Testing
         try await controller.acknowledge(region, through: 1)
         #expect(try await controller.switchover(to: "ap-northeast-1").pending.dead == 1)
         #expect(try await controller.switchover(to: region).pending == .empty)
-        let lines = log.all.filter { $0.message.contains(" leads now") }
+        let lines = log.all.filter { $0.message.contains(" is now the primary") }
         #expect(lines.map(\.level) == [.warning, .notice])
         #expect(lines.map { $0.metadata["holdfast.deadLetters"] } == ["1", "0"])
         await controller.close()
@@ -31,8 +31,8 @@ import Testing
         try await controller.append([write(1)], to: ["eu-west-1", "ap-northeast-1"])
         let new = try await controller.demoteAndPromote(old).promoted
         #expect(
-            log.all.map(\.message).filter { $0.contains(" leads now") } == [
-                "Region '\(new)' leads now, in place of '\(old)': epoch 2; writes that it lacks: 1 queued, 0 dead letters; decided by a call"
+            log.all.map(\.message).filter { $0.contains(" is now the primary") } == [
+                "Region '\(new)' is now the primary, replacing '\(old)': epoch 2; missing writes: 1 queued, 0 dead letters; decided by a call"
             ]
         )
         await controller.close()

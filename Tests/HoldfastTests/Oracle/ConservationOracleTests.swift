@@ -71,7 +71,7 @@ private struct Planted: Sendable, CustomTestStringConvertible {
             entry.write = $1.entries[11].write
             $0.received([entry], from: region)
         },
-        Planted("a later call gets a lower position", .outOfOrder, "was issued when an append up to position 110") {
+        Planted("a later call gets a lower position", .outOfOrder, "was issued after an append up to position 110") {
             oracle,
             _ in
             for position in [110, 105] as [UInt64] {
@@ -79,7 +79,7 @@ private struct Planted: Sendable, CustomTestStringConvertible {
                 oracle.apply(.answered(call: call.number, region: region, first: position, duplicates: []))
             }
         },
-        Planted("a later call that nobody has heard of is queued before", .outOfOrder, "was issued when an append") {
+        Planted("a later call that nobody has heard of is queued before", .outOfOrder, "was issued after an append") {
             let early = $0.issue(1, to: [region])
             $0.apply(.answered(call: early.number, region: region, first: 103, duplicates: []))
             let late = $0.issue(1, to: [region])
@@ -103,7 +103,7 @@ private struct Planted: Sendable, CustomTestStringConvertible {
             $0.received(Array($1.entries[10..<20]), from: region)
             $0.received([$1.entries[5]], from: region)
         },
-        Planted("a write is queued twice", .doubled, "is queued again") {
+        Planted("a write is queued twice", .doubled, "is already at position") {
             var entry = $1.entries[40]
             entry.position = $1.statistics.nextPosition
             $1.entries.append(entry)
@@ -115,10 +115,10 @@ private struct Planted: Sendable, CustomTestStringConvertible {
             $1.statistics.headPosition = 20
             $1.statistics.entries += 16
         },
-        Planted("a write appears that was never issued", .notIssued, "nobody had issued it") {
+        Planted("a write appears that was never issued", .notIssued, "was never issued for") {
             $1.entries[50].write.sequence = 5_000
         },
-        Planted("a write of another origin is received", .notIssued, "nobody had issued it") {
+        Planted("a write of another origin is received", .notIssued, "was never issued for") {
             var entry = $1.entries[10]
             entry.write.origin = "elsewhere"
             $0.received([entry], from: region)

@@ -30,8 +30,8 @@ private struct Unheard: Sendable, CustomTestStringConvertible {
         Unheard("all but one in the middle", (.missing, "where the other writes of its call put it")) {
             $0[0] = [0, 2, 3]
         },
-        Unheard("all of it in one region of two", (.missing, "and not here")) { $0[1] = [] },
-        Unheard("all of it in the other region alone", (.missing, "and not here")) { $0[0] = [] },
+        Unheard("all of it in one region of two", (.missing, "not in this region")) { $0[1] = [] },
+        Unheard("all of it in the other region alone", (.missing, "not in this region")) { $0[0] = [] },
     ]
 }
 
@@ -113,6 +113,6 @@ private struct Unheard: Sendable, CustomTestStringConvertible {
             .init(reason: "dropped", positions: 6...(5 + dropped), entries: dropped)
         )
         let found = oracle.violations(in: contents)
-        #expect(found.contains { $0.detail.contains("and not here") } == (dropped < 4), "\(found)")
+        #expect(found.contains { $0.detail.contains("not in this region") } == (dropped < 4), "\(found)")
     }
 }

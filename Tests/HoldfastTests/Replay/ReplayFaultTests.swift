@@ -287,7 +287,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
             try await until { try await queue(controller).entries == 0 }
             for round in 1...3 {
                 try await controller.configure(fewer)
-                try await until { lines.count("The region has left") == round }
+                try await until { lines.count("The region was removed") == round }
                 try await controller.configure(all)
                 try await controller.append((1...3).map { write($0) }, to: region)
                 try await until { try await queue(controller).entries == 0 }

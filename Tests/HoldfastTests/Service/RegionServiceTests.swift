@@ -121,7 +121,7 @@ import Testing
         if isInGroup { await group.triggerGracefulShutdown() } else { running.cancel() }
         try await running.value
         let refusal = await #expect(throws: HoldfastError.self) { try await service.write { _ in } }
-        #expect(refusal?.message.contains("is ending") == true)
+        #expect(refusal?.message.contains("is shutting down") == true)
         let reopened = try await RegionFailoverController.open(at: directory.appending("store"), options: .testing())
         // On a slow machine the relay's time can be over; the write is then still in the outbox.
         #expect(try await Int(reopened.pendingCount(for: "us")) + eu.saved() >= 2)
