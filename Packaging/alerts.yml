@@ -1,5 +1,6 @@
-# Alert rules for Prometheus. Give each deployment a job of its own, whose name begins with "holdfast".
-# Each `page` is in /usr/share/doc/holdfast, and in Holdfast's documentation.
+# Alert rules for Prometheus. Scrape each deployment as a separate job whose name begins with "holdfast".
+# The annotation `page` names the section of the manual that says what to do. The package installs the manual in
+# /usr/share/doc/holdfast, and the repository has it in Documentation/.
 groups:
   - name: holdfast-queues
     rules:
@@ -8,7 +9,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "The acting primary {{ $labels.region }} is silent, and no other region has taken over."
+          summary: "The acting primary {{ $labels.region }} sends no heartbeats, and no other region has taken over."
           page: Runbook.md#a-region-fails
 
       - alert: HoldfastRegionSilent
@@ -16,7 +17,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Region {{ $labels.region }} is silent. Its writes are queued."
+          summary: "Region {{ $labels.region }} sends no heartbeats. Writes for it are queued."
           page: Runbook.md#a-secondary-is-silent
 
       - alert: HoldfastQueueOld
@@ -24,7 +25,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Region {{ $labels.region }} has lacked a write for {{ $value | humanizeDuration }}."
+          summary: "The oldest write in the queue of {{ $labels.region }} has been waiting for {{ $value | humanizeDuration }}."
           page: Runbook.md#a-queue-does-not-drain
 
       - alert: HoldfastQueueNearlyFull
@@ -32,7 +33,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The queue of {{ $labels.region }} has {{ $value | humanizePercentage }} of its limit. At the limit, writes are refused or dropped."
+          summary: "The queue of {{ $labels.region }} is at {{ $value | humanizePercentage }} of its limit. At the limit, new writes are rejected or old ones are dropped."
           page: Runbook.md#a-queue-is-nearly-full
 
       - alert: HoldfastDeadLetters
@@ -40,7 +41,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Region {{ $labels.region }} lacks {{ $value }} writes that were set aside. They are not sent until you retry them."
+          summary: "Region {{ $labels.region }} has {{ $value }} dead letters. These writes are not delivered until you retry them."
           page: Runbook.md#a-region-refuses-a-write
 
       - alert: HoldfastNeedsResync
@@ -48,7 +49,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Region {{ $labels.region }} lacks writes that no replay brings."
+          summary: "Region {{ $labels.region }} needs a resynchronisation: it may be missing writes that are not in its queue."
           page: Runbook.md#a-region-needs-a-resync
 
       - alert: HoldfastReplayPaused
@@ -64,7 +65,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Region {{ $labels.region }} is back after a failover, and cannot lead until you readmit it."
+          summary: "Region {{ $labels.region }} is back after a failover, and cannot become the primary until you readmit it."
           page: Runbook.md#a-region-returns
 
       - alert: HoldfastDown
@@ -72,7 +73,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No process of {{ $labels.job }} answers."
+          summary: "Prometheus cannot scrape any process of {{ $labels.job }}."
           page: Runbook.md#the-process-does-not-start
 
   - name: holdfast-replicas
@@ -82,7 +83,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Region {{ $labels.region }} refuses the write at position {{ $value }}, and all later ones wait."
+          summary: "Region {{ $labels.region }} rejects the write at position {{ $value }}, which blocks all later writes."
           page: Runbook.md#a-region-refuses-a-write
 
       - alert: HoldfastLogUnreachable
@@ -90,7 +91,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "etcd takes no writes from {{ $labels.instance }}."
+          summary: "Replica {{ $labels.instance }} cannot write to etcd."
           page: Runbook.md#etcd-is-unreachable
 
       - alert: HoldfastNoLeader
@@ -98,7 +99,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "No replica leads, so no queue is sent."
+          summary: "No replica is the leader, so no queue is being delivered."
           page: Runbook.md#no-replica-is-the-leader
 
       - alert: HoldfastReplicaAway
@@ -106,7 +107,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Replica {{ $labels.member }} has stopped, or does not run."
+          summary: "Replica {{ $labels.member }} has not reported for over a minute. It is down, stalled or cut off from etcd."
           page: Runbook.md#a-replica-is-down
 
       - alert: HoldfastLogNotTrimmed
@@ -114,7 +115,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The log cannot be trimmed, so etcd fills up."
+          summary: "The replicated log cannot be trimmed, so etcd will fill up."
           page: Runbook.md#the-log-is-not-trimmed
 
       - alert: HoldfastDiskAlmostFull
@@ -130,7 +131,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Replica {{ $labels.member }} has little more disk space than its reserve, so appends are refused now or soon."
+          summary: "Replica {{ $labels.member }} has almost no free disk space beyond its reserve. Appends are being rejected, or soon will be."
           page: Runbook.md#the-disk-is-full
 
       - alert: HoldfastCertificateExpires
