@@ -140,8 +140,8 @@ MUTANTS = [
     (
         "a store goes on after a commit of which nobody knows",
         STORE + "Write/Transactor.swift",
-        "if failure.isOutcomeUnknown { collector.poison(",
-        "if !ON, failure.isOutcomeUnknown { collector.poison(",
+        "if failure.isOutcomeUnknown { groupCommit.poison(",
+        "if !ON, failure.isOutcomeUnknown { groupCommit.poison(",
         "FileFaultTests|VanishedTests",
     ),
     (

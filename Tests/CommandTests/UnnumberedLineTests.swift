@@ -60,7 +60,7 @@ import Testing
         #expect(try store.statistics("eu")["entries"] as? Int == 0)
     }
 
-    @Test("after a mistake or a refusal, append says from which line to go on") func goingOn() throws {
+    @Test("after a mistake or a refusal, append says from which line to go on") func resumeAdvice() throws {
         let store = try ToolStore()
         let append = ["append", store.path, "--region", "eu", "--batch", "3", "--print-acks"]
         let broken = try Tool.run(append, input: lines(1...7) + "{\n" + lines(9...9))

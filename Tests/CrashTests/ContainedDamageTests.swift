@@ -140,8 +140,8 @@ import Testing
             #expect(rows.count == harms.count, "seed \(seed), \(region): \(rows)")
             for (row, harm) in zip(rows, harms) {
                 let range = #""first":\#(harm.positions.lowerBound),"through":\#(harm.positions.upperBound)"#
-                let isTold = row.contains(range) && row.contains(#""reason":"\#(harm.reason)""#)
-                #expect(isTold, "seed \(seed): \(row), \(harm)")
+                let isReported = row.contains(range) && row.contains(#""reason":"\#(harm.reason)""#)
+                #expect(isReported, "seed \(seed): \(row), \(harm)")
             }
             for reason in ["damaged", "missing"] {
                 let labels = #"{region="\#(region)",reason="\#(reason)"}"#

@@ -191,8 +191,9 @@ struct RotSubject {
                 ? [] : ["\(name) is wrong and says nothing: \(Self.difference(outcome.output, right))"]
         }
         // `doctor` prints its findings on standard output.
-        let isTold = !outcome.errorOutput.isEmpty || verb == ["doctor"] && outcome.output.contains(#""verdict":"fail""#)
-        guard outcome.status == 65, isTold else { return ["\(name): \(outcome.status) \(outcome.errorOutput)"] }
+        let isReported =
+            !outcome.errorOutput.isEmpty || verb == ["doctor"] && outcome.output.contains(#""verdict":"fail""#)
+        guard outcome.status == 65, isReported else { return ["\(name): \(outcome.status) \(outcome.errorOutput)"] }
         // The other output must be right. Only a line around it may say that something is missing.
         let known = Set(right.split(separator: "\n"))
         let strange = outcome.output.split(separator: "\n").filter {

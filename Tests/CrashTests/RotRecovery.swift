@@ -84,12 +84,14 @@ extension RotSubject {
         for (region, all) in entries {
             let missing = Set(all.keys).subtracting(found[region] ?? [])
             let told = report.regions.first { $0.region == region }
-            let isTold = missing.allSatisfy { position in
+            let isReported = missing.allSatisfy { position in
                 told?.lost.contains { ($0.first...$0.last).contains(position) } ?? false
             }
             // Without the region's row, the end of its queue is unknown.
             let isUnknown = told.map { $0.unknownAck || $0.unaccounted > 0 } ?? report.controllerNew
-            if !isTold, !isUnknown { faults.append("recover leaves out without a word: \(region) \(missing.sorted())") }
+            if !isReported, !isUnknown {
+                faults.append("recover leaves out without a word: \(region) \(missing.sorted())")
+            }
             if !missing.isEmpty { lost[region] = missing }
         }
         if !reach.isWithin(costs, lost) { faults.append("recover leaves out what can be read: \(lost)") }

@@ -70,7 +70,7 @@ public final class Program {
     /// Whether the process is running.
     public var isRunning: Bool {
         guard let child else { return false }
-        return (try? child.look()) == nil
+        return (try? child.poll()) == nil
     }
 
     /// Waits for the end of the process.

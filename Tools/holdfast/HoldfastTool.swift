@@ -76,7 +76,7 @@ import ToolOptions
             let command = try parseAsRoot(arguments)
             try command.checkRepeatedOptions(in: arguments)
             return command
-        } catch  where verb == "append" && exitCode(for: error) != .success {
+        } catch  where subcommand == "append" && exitCode(for: error) != .success {
             throw Append.savingInput(after: error, arguments)
         }
     }

@@ -97,9 +97,9 @@ package final class ControlClient: Sendable {
     package func ask(
         _ request: ControlMessage,
         within milliseconds: Int64 = -1,
-        tell: (ControlMessage) -> Void = { _ in }
+        report: (ControlMessage) -> Void = { _ in }
     ) throws(HoldfastError) -> ControlMessage {
-        guard let answer = try Self.exchange(request, socket, within: milliseconds, tell) else {
+        guard let answer = try Self.exchange(request, socket, within: milliseconds, report) else {
             end()
             var isRepeatable = true
             if case .new = request.content { isRepeatable = false }
@@ -125,7 +125,7 @@ package final class ControlClient: Sendable {
         _ request: ControlMessage,
         _ socket: UnixSocket,
         within milliseconds: Int64,
-        _ tell: (ControlMessage) -> Void
+        _ report: (ControlMessage) -> Void
     )
         throws(HoldfastError) -> ControlMessage?
     {
@@ -145,7 +145,7 @@ package final class ControlClient: Sendable {
                 let answer = try ControlMessage(decoding: whole)
                 switch answer.kind {
                 case "ok": return answer
-                case "progress": tell(answer)
+                case "progress": report(answer)
                 default: throw try answer.read(HoldfastError.init)
                 }
             }

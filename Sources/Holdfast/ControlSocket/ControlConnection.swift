@@ -22,7 +22,7 @@ final class ControlConnection: Sendable {
     }
 
     /// When the server began to wait for this client; nil if it is not waiting, or if the client has claimed a queue.
-    var silentSince: Int64? { session.hasLoans ? nil : state.withLock { $0.waitsSince } }
+    var silentSince: Int64? { session.hasClaims ? nil : state.withLock { $0.waitsSince } }
 
     /// Closes the connection once the current request has finished.
     func dismiss() {
@@ -65,7 +65,7 @@ final class ControlConnection: Sendable {
     private func end(_ error: HoldfastError) { _ = socket.send(ControlMessage(error).encoded(), from: 0) }
 
     /// Sends a short message without blocking, and disconnects a client whose socket buffer is full.
-    private func tell(_ message: ControlMessage) {
+    private func report(_ message: ControlMessage) {
         let bytes = message.encoded()
         if socket.send(bytes, from: 0) != bytes.count { socket.end() }
     }
@@ -139,7 +139,7 @@ final class ControlConnection: Sendable {
             let request = try ControlMessage(decoding: bytes)
             guard isGreeted || request.kind == "hello" else { throw .malformed("the first one must be 'hello'") }
             if !isGreeted, isInReserve, (try? request.members.optional("operator")) != true { throw Self.noRoom }
-            return (try await session.answer(request, tell: { self.tell($0) }).encoded(), true)
+            return (try await session.answer(request, report: { self.report($0) }).encoded(), true)
         } catch {
             // A request is cancelled only when the server shuts down.
             return (ControlMessage(error.code == .cancelled ? .serviceEnds : error).encoded(), false)

@@ -29,12 +29,12 @@ package final class ControlSession: Sendable {
     }
 
     /// Whether the client has claimed a queue; evicting its connection would also release that claim.
-    var hasLoans: Bool { loans.withLock { !$0.isEmpty } }
+    var hasClaims: Bool { loans.withLock { !$0.isEmpty } }
 
     /// Executes a request, and returns its response.
     ///
     /// `tell`: Receives the `progress` messages, if the request asks for them.
-    package func answer(_ request: ControlMessage, tell: @escaping @Sendable (ControlMessage) -> Void)
+    package func answer(_ request: ControlMessage, report: @escaping @Sendable (ControlMessage) -> Void)
         async throws(HoldfastError) -> ControlMessage
     {
         guard let target = target() else { throw .serviceEnds }
@@ -55,7 +55,10 @@ package final class ControlSession: Sendable {
             }
             return ControlMessage("ok", try await target.lead(after: epoch, within: wait).members)
         case "fail", "switchover":
-            return ControlMessage("ok", FailoverOutcome.promotion(try await changeLead(request, target, tell)).members)
+            return ControlMessage(
+                "ok",
+                FailoverOutcome.promotion(try await changeLead(request, target, report)).members
+            )
         case "configure": return ControlMessage("ok", ["events": try await configure(request, target)])
         case "retry-dead": return try await retry(request, target)
         case "remove":
@@ -128,7 +131,7 @@ package final class ControlSession: Sendable {
     private func changeLead(
         _ request: ControlMessage,
         _ target: any ControlTarget,
-        _ tell: @escaping @Sendable (ControlMessage) -> Void
+        _ report: @escaping @Sendable (ControlMessage) -> Void
     ) async throws(HoldfastError) -> Promotion {
         let (command, region, closing, within, tells) = try request.read { (members) throws(JSONError) in
             (
@@ -145,7 +148,7 @@ package final class ControlSession: Sendable {
             let members: JSONFields = [
                 "stage": progress.stage.rawValue, "closing": progress.closing?.number, "text": "\(progress)",
             ]
-            if tells { tell(ControlMessage("progress", members)) }
+            if tells { report(ControlMessage("progress", members)) }
         }
         if let closing { return try await change.finishAtOnce(closing, of: region) }
         return try await change.run(command, within: within.map { Int64($0) } ?? LeadChange.withinMilliseconds)

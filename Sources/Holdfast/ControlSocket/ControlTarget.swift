@@ -23,7 +23,7 @@ package protocol ControlTarget: StoreQueues {
     func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome
 
     /// Completes or aborts a change of primary whose initiator has gone away; after an error, the next call retries.
-    func endOverdueClosing() async
+    func finishOverdueChange() async
 
     /// Appends writes with an identity, or `new` ones without.
     func append(
@@ -88,7 +88,7 @@ extension LocalQueues: ControlTarget {
         try await controller.execute(command, adding: [], by: caller)
     }
 
-    package func endOverdueClosing() async { _ = try? await controller.endOverdueClosing() }
+    package func finishOverdueChange() async { _ = try? await controller.finishOverdueChange() }
 
     package func append(
         _ writes: [OutstandingWrite],

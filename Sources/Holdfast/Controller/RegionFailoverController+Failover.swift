@@ -72,7 +72,7 @@ extension RegionFailoverController {
 
     private func tickOnce() async throws(HoldfastError) -> [FailoverEvent] {
         try store.checkUsable()
-        let expired = try await pollQueues() + endOverdueClosing()
+        let expired = try await pollQueues() + finishOverdueChange()
         let interval = configuration.suspectAfterMilliseconds / 4
         let clock = clock
         let isDue = failover.millisecondsSinceStored(now: clock.now) >= max(1, interval)
@@ -87,12 +87,12 @@ extension RegionFailoverController {
             transaction.attribute(outcome.events, to: .detector)
             return outcome
         }
-        // If this tick has begun a failover, `endOverdueClosing` sees it now, which starts the wait for the leases.
-        return expired + tell(outcome, by: LeadCause.detector.caller).events + (try await endOverdueClosing())
+        // If this tick has begun a failover, `finishOverdueChange` sees it now, which starts the wait for the leases.
+        return expired + report(outcome, by: LeadCause.detector.caller).events + (try await finishOverdueChange())
     }
 
     /// Completes or aborts an overdue change of primary, and returns the events of the promotion, if any.
-    func endOverdueClosing() async throws(HoldfastError) -> [FailoverEvent] {
+    func finishOverdueChange() async throws(HoldfastError) -> [FailoverEvent] {
         guard let step = leases.overdueStep(failover.committed, now: now) else { return [] }
         do throws(HoldfastError) {
             let command = step.caused(by: .detector, version: FailoverCommand.versionMax)
@@ -271,7 +271,7 @@ extension RegionFailoverController {
         async throws(HoldfastError) -> FailoverOutcome
     {
         let clock = clock
-        return tell(
+        return report(
             try await store.transact(adding: puts) { (transaction) throws(HoldfastError) in
                 try command.execute(in: &transaction, now: clock.now)
             },
@@ -279,7 +279,7 @@ extension RegionFailoverController {
         )
     }
 
-    private func tell(_ outcome: FailoverOutcome, by caller: String) -> FailoverOutcome {
+    private func report(_ outcome: FailoverOutcome, by caller: String) -> FailoverOutcome {
         for event in outcome.events { store.options.logger.lead(event, by: caller) }
         if let event = outcome.events.first(where: { $0.lead != nil }) {
             board.countFailover(event, isAutomatic: caller == LeadCause.detector.caller)

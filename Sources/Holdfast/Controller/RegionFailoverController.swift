@@ -22,7 +22,7 @@ public final class RegionFailoverController: Sendable {
     let line = AppendLine()
     let gauges = QueueGauges()
     let board = ConsumerRegistry()
-    let lastOut = LastOut()
+    let lastOut = ShutdownRefCount()
     let leases: LeaseTracker
     private let server = Lock<ControlServer?>(nil)
     private let lastTickFailure = Lock<HoldfastError?>(nil)

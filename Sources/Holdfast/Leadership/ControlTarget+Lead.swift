@@ -24,7 +24,7 @@ extension ControlTarget {
         if let step = leases.confirmation(by: request, try present()) {
             _ = try? await execute(step, by: "a lease request")
         }
-        await endOverdueClosing()
+        await finishOverdueChange()
         // A refusal is safe even from stale state. A grant needs a linearizable read, because a change of primary may
         // have been committed that this replica has not applied yet.
         let known = try present()

@@ -18,9 +18,9 @@ package struct LeadChange {
 
     private let target: any ControlTarget
     private let cause: LeadCause?
-    private let tell: (LeadProgress) -> Void
+    private let report: (LeadProgress) -> Void
     /// The latest progress, and when the callback was last called.
-    private var told: (progress: LeadProgress, at: Int64)?
+    private var reported: (progress: LeadProgress, at: Int64)?
 
     /// Prepares a change.
     ///
@@ -31,7 +31,7 @@ package struct LeadChange {
         cause: LeadCause? = nil,
         progress: @escaping (LeadProgress) -> Void = { _ in }
     ) {
-        (self.target, self.cause, tell) = (target, cause, progress)
+        (self.target, self.cause, report) = (target, cause, progress)
     }
 
     private var caller: String {
@@ -180,7 +180,7 @@ package struct LeadChange {
         while true {
             let machine = try target.present()
             guard let closing = machine.leases.closing, closing.number == number else {
-                throw told?.progress.closing.map { target.now > $0.deadline } == true
+                throw reported?.progress.closing.map { target.now > $0.deadline } == true
                     ? late(region, within) : Self.overtaken(number, machine)
             }
             let isWaiting = target.leases.waitLeft(machine) >= 0
@@ -241,16 +241,16 @@ package struct LeadChange {
 
     private mutating func note(_ progress: LeadProgress) {
         let now = System.elapsedMilliseconds
-        let isDue = told.map { $0.progress.stage != progress.stage || now - $0.at >= 1000 } ?? true
-        told = (progress, isDue ? now : told?.at ?? now)
-        if isDue { tell(progress) }
+        let isDue = reported.map { $0.progress.stage != progress.stage || now - $0.at >= 1000 } ?? true
+        reported = (progress, isDue ? now : reported?.at ?? now)
+        if isDue { report(progress) }
     }
 
     /// Sleeps for one polling interval; returns false if the task is cancelled.
     private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(5))) != nil }
 
     private func late(_ region: RegionID, _ within: Int64) -> HoldfastError {
-        guard let progress = told?.progress else { preconditionFailure("a wait ended without reporting progress") }
+        guard let progress = reported?.progress else { preconditionFailure("a wait ended without reporting progress") }
         let (isOfPrimary, advice) =
             switch progress.stage {
             case .leases: (true, "This process was stalled until after the deadline. Try again, or allow more time.")

@@ -55,7 +55,7 @@ struct CongestionControl: Sendable {
     private var trial = CongestionProbe()
     private var levelKept: Level?
     /// The duration of the last successful send, in milliseconds; nil before the first.
-    private var answeredAfter: Int64?
+    private var lastResponseMilliseconds: Int64?
     /// The measured speed of the receiver in entries per second: its moving average, and its maximum.
     private var observed: Double?
     private var peak = 1.0
@@ -126,7 +126,7 @@ struct CongestionControl: Sendable {
         if !isProbing, !isOverloaded, Double(entries) + 1 > batch { tryLowerPace(entries, at: now) }
         (failures, halvings) = (0, 0)
         returnToLevelBefore(entries, milliseconds)
-        defer { (lastGrowth, answeredAfter) = (now, milliseconds) }
+        defer { (lastGrowth, lastResponseMilliseconds) = (now, milliseconds) }
         // The first batch after an outage is too small to measure the region's throughput.
         guard !isProbing else {
             isProbing = false
@@ -222,8 +222,8 @@ struct CongestionControl: Sendable {
     /// One of several servers may be down, and the next attempt can reach another one.
     func quickBackoffMilliseconds(after failures: UInt32) -> Int64 {
         let most = settings.backoffMaxMilliseconds(after: failures)
-        guard let answeredAfter else { return most }
-        return min(most, max(1, answeredAfter) << Int64(min(max(failures, 1) - 1, 20)))
+        guard let lastResponseMilliseconds else { return most }
+        return min(most, max(1, lastResponseMilliseconds) << Int64(min(max(failures, 1) - 1, 20)))
     }
 }
 

@@ -27,7 +27,7 @@ struct CongestionProbe: Sendable {
     private static let shortestMilliseconds: Int64 = 1000
     private static let longestMilliseconds: Int64 = 10_000
     private static let restMilliseconds: Int64 = 30_000
-    private static let spellsMin = 4
+    private static let failureRunsMin = 4
 
     /// Records a full batch that was delivered after `failures` consecutive failures; may change ``isPaceKept``.
     mutating func delivered(_ entries: Int, after failures: UInt32, at now: Int64) {
@@ -45,13 +45,13 @@ struct CongestionProbe: Sendable {
         let milliseconds = max(1, now - count.from)
         let speed = Double(count.entries) / Double(milliseconds)
         if let first {
-            let isLong = milliseconds >= first.milliseconds && count.spells >= Self.spellsMin
+            let isLong = milliseconds >= first.milliseconds && count.spells >= Self.failureRunsMin
             guard isLong || milliseconds >= 2 * first.milliseconds else { return }
             let (kept, lower) = isPaceKept ? (speed, first.speed) : (first.speed, speed)
             isPaceKept = lower < 0.8 * kept
             (self.first, self.count, restsUntil) = (nil, nil, now + Self.restMilliseconds)
         } else if milliseconds >= Self.shortestMilliseconds {
-            if count.spells >= Self.spellsMin, count.failures * 4 >= count.sends {
+            if count.spells >= Self.failureRunsMin, count.failures * 4 >= count.sends {
                 (first, self.count) = ((speed, milliseconds), Count(from: now))
                 isPaceKept.toggle()
             } else if milliseconds >= Self.longestMilliseconds {

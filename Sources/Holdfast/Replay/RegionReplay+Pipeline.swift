@@ -55,20 +55,25 @@ extension RegionReplay {
     /// Each acknowledgement costs a commit, or on replicas a round trip to the log, and delays the next batch.
     private static let acknowledgeEveryMilliseconds: Int64 = 40
     /// How late `holdfast replay` may notice a pause or new settings while batches are in flight.
-    private static let reuseLookMilliseconds: Int64 = 100
+    private static let snapshotReuseMilliseconds: Int64 = 100
 
     /// Reads a batch within the allowance, the receiver's body limit and the budget.
     ///
     /// `position`: The start of a pipelined batch; nil for the head of the queue. For a pipelined batch, the result is
     /// nil if the budget is exhausted.
-    func read(from position: UInt64?, _ allowance: CongestionControl.Allowance, _ look: Look, _ progress: Progress)
+    func read(
+        from position: UInt64?,
+        _ allowance: CongestionControl.Allowance,
+        _ snapshot: Snapshot,
+        _ progress: Progress
+    )
         async throws(HoldfastError) -> Reading?
     {
         let sizeMax = progress.tuning.sizeMax(at: elapsed)
-        var entries = min(allowance.entries, Int(look.settings.batchEntriesMax))
+        var entries = min(allowance.entries, Int(snapshot.settings.batchEntriesMax))
         var bytes = max(1, min(allowance.bytes, sizeMax ?? .max))
         var reservation: FlightBudget.Reservation?
-        if position != nil || isGrown(min(allowance.entries, Int(clamping: look.row.entries)), look) {
+        if position != nil || isGrown(min(allowance.entries, Int(clamping: snapshot.row.entries)), snapshot) {
             let wanted = (entries: allowance.entries, bytes: min(bytes, FlightBudget.regionSizeMax))
             reservation = FlightBudget.shared.reserve(LinkTuning.size(entries: wanted.entries, bytes: wanted.bytes))
             if reservation != nil { (entries, bytes) = wanted } else if position != nil { return nil }
@@ -77,51 +82,52 @@ extension RegionReplay {
         // An entry above the limit exceeds the reservation, so it waits until it is the head of the queue.
         if position != nil, head.entries.count == 1, head.entries.rawBytes > bytes { return nil }
         if let sizeMax { head.entries = head.entries.prefix(size: sizeMax) }
-        return Reading(head: head, reservation: reservation, end: look.row.nextPosition)
+        return Reading(head: head, reservation: reservation, end: snapshot.row.nextPosition)
     }
 
     /// The size to which batches have grown; nil if they stay within the settings.
-    func grownEntries(_ look: Look, _ progress: Progress) -> Int? {
+    func grownEntries(_ snapshot: Snapshot, _ progress: Progress) -> Int? {
         // The stored settings do not record whether the user set the batch size. So the default value allows growth,
         // and any other value is a fixed limit.
-        let mayGrow = pipelineTarget(look) != nil && look.settings.batchEntriesMax == progress.tuning.growth.base
-        return mayGrow && !isSearching(look, progress) ? progress.tuning.growth.entries : nil
+        let mayGrow =
+            pipelineTarget(snapshot) != nil && snapshot.settings.batchEntriesMax == progress.tuning.growth.base
+        return mayGrow && !isSearching(snapshot, progress) ? progress.tuning.growth.entries : nil
     }
 
     /// The target if it supports pipelining; nil with a write-ahead log, which has its own protocol.
-    func pipelineTarget(_ look: Look) -> (any NegotiatingTarget)? {
-        look.wal == nil ? target as? any NegotiatingTarget : nil
+    func pipelineTarget(_ snapshot: Snapshot) -> (any NegotiatingTarget)? {
+        snapshot.wal == nil ? target as? any NegotiatingTarget : nil
     }
 
     /// Whether the binary search for a rejected entry is in progress.
-    func isSearching(_ look: Look, _ progress: Progress) -> Bool {
-        look.settings.attemptsMax != nil && look.row.headPosition <= progress.suspectThrough
+    func isSearching(_ snapshot: Snapshot, _ progress: Progress) -> Bool {
+        snapshot.settings.attemptsMax != nil && snapshot.row.headPosition <= progress.suspectThrough
     }
 
-    private func isGrown(_ entries: Int, _ look: Look) -> Bool { entries > look.settings.batchEntriesMax }
+    private func isGrown(_ entries: Int, _ snapshot: Snapshot) -> Bool { entries > snapshot.settings.batchEntriesMax }
 
     /// Sends the head of the queue and the batches that follow it, until none is in flight or one has failed.
     func pipeline(
         _ first: Reading,
         to target: any NegotiatingTarget,
         claim: UInt64,
-        _ look: Look,
+        _ snapshot: Snapshot,
         _ progress: inout Progress
     ) async throws(HoldfastError) {
         var next = Next.send(first)
         var flights: [Flight] = []
         let failure: HoldfastError? = await withTaskGroup(of: Event.self) { group in
             defer { group.cancelAll() }
-            var (isWaiting, version, acknowledgedAt) = (false, look.version, elapsed)
-            var recent = (look: look, at: elapsed)
+            var (isWaiting, version, acknowledgedAt) = (false, snapshot.version, elapsed)
+            var recent = (snapshot: snapshot, at: elapsed)
             var unmeasured = (entries: 0, since: elapsed)
             do throws(HoldfastError) {
                 while true {
                     if case .send(let reading) = next {
-                        let flight = prepare(reading, after: flights.last, claim: claim, look, &progress)
+                        let flight = prepare(reading, after: flights.last, claim: claim, snapshot, &progress)
                         flights.append(flight)
                         let interruption = interruption(&progress)
-                        group.addTask { await self.fly(flight, to: target, look, interruption) }
+                        group.addTask { await self.fly(flight, to: target, snapshot, interruption) }
                     } else {
                         if case .wait(let milliseconds) = next, !isWaiting {
                             isWaiting = true
@@ -138,12 +144,12 @@ extension RegionReplay {
                     let outcomes = flights.map(\.isDelivered)
                     let isDue = elapsed - acknowledgedAt >= Self.acknowledgeEveryMilliseconds
                     if outcomes[0] == true, isDue || outcomes.contains(false) || !outcomes.contains(nil) {
-                        unmeasured.entries += try await acknowledgeDelivered(&flights, look, &progress)
+                        unmeasured.entries += try await acknowledgeDelivered(&flights, snapshot, &progress)
                         acknowledgedAt = elapsed
                     }
                     // Responses come in bursts, so a single batch says little about the throughput.
                     if unmeasured.entries > 0,
-                        flights.isEmpty || elapsed - unmeasured.since >= Self.lookEveryMilliseconds
+                        flights.isEmpty || elapsed - unmeasured.since >= Self.pollIntervalMilliseconds
                     {
                         noteSpeed(of: unmeasured.entries, sentAt: unmeasured.since, &progress)
                         unmeasured = (0, elapsed)
@@ -151,7 +157,7 @@ extension RegionReplay {
                     guard let oldest = flights.first, oldest.isDelivered != false
                     else { return nil }
                     version = queues.signal.version(of: region)
-                    next = await plan(after: flights, look, &recent, progress)
+                    next = await plan(after: flights, snapshot, &recent, progress)
                     if case .drain = next, oldest.isDelivered == true {
                         next = .wait(milliseconds: max(1, acknowledgedAt + Self.acknowledgeEveryMilliseconds - elapsed))
                     }
@@ -167,7 +173,7 @@ extension RegionReplay {
         progress.tuning.failed(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)
         progress.attemptsAt = failed.batch.first
         guard case .refused(let reason) = attempt.outcome, !failed.sent.isPlain else {
-            return try await conclude(attempt, failed.batch, look, &progress)
+            return try await conclude(attempt, failed.batch, snapshot, &progress)
         }
         // The receiver may have refused the size or the encoding. If an entry is at fault, a plain batch will show it.
         progress.attempts += 1
@@ -179,7 +185,7 @@ extension RegionReplay {
         _ reading: Reading,
         after previous: Flight?,
         claim: UInt64,
-        _ look: Look,
+        _ snapshot: Snapshot,
         _ progress: inout Progress
     ) -> Flight {
         let entries = reading.head.entries
@@ -189,8 +195,8 @@ extension RegionReplay {
         let sent = progress.tuning.sending(
             entries,
             after: previous?.batch.through,
-            isGrown: isGrown(entries.count, look),
-            isPlain: isSearching(look, progress),
+            isGrown: isGrown(entries.count, snapshot),
+            isPlain: isSearching(snapshot, progress),
             at: elapsed
         )
         reading.reservation?.shrink(to: sent.size)
@@ -206,10 +212,10 @@ extension RegionReplay {
     private func fly(
         _ flight: Flight,
         to target: any NegotiatingTarget,
-        _ look: Look,
+        _ snapshot: Snapshot,
         _ interruption: (@Sendable () async -> Void)?
     ) async -> Event {
-        let outcome = await send.run(timeout: Int64(look.settings.timeoutMilliseconds), interruption) {
+        let outcome = await send.run(timeout: Int64(snapshot.settings.timeoutMilliseconds), interruption) {
             let features = try await target.send(flight.batch, flight.sent.options)
             flight.result.features.withLock { $0 = features }
         }
@@ -219,7 +225,7 @@ extension RegionReplay {
     }
 
     /// Acknowledges the delivered batches at the front with one command, removes them, and returns their entry count.
-    private func acknowledgeDelivered(_ flights: inout [Flight], _ look: Look, _ progress: inout Progress)
+    private func acknowledgeDelivered(_ flights: inout [Flight], _ snapshot: Snapshot, _ progress: inout Progress)
         async throws(HoldfastError) -> Int
     {
         let done = Array(flights.prefix { $0.isDelivered == true })
@@ -232,7 +238,7 @@ extension RegionReplay {
                 flight.sent,
                 flight.result.features.withLock { $0 },
                 after: attempt.milliseconds,
-                timeout: look.settings.timeoutMilliseconds,
+                timeout: snapshot.settings.timeoutMilliseconds,
                 at: elapsed
             )
         }
@@ -247,8 +253,8 @@ extension RegionReplay {
     /// `recent`: The last snapshot of the queue, and when it was read.
     private func plan(
         after flights: [Flight],
-        _ initial: Look,
-        _ recent: inout (look: Look, at: Int64),
+        _ initial: Snapshot,
+        _ recent: inout (snapshot: Snapshot, at: Int64),
         _ progress: Progress
     ) async -> Next {
         guard let last = flights.last, !isEnding, !flights.contains(where: { $0.isDelivered == false }),
@@ -258,24 +264,25 @@ extension RegionReplay {
         let allowance = progress.pace.allowance(at: elapsed, grownTo: grownEntries(initial, progress))
         let (spacing, sinceLast) = (progress.tuning.spacingMilliseconds, elapsed - last.started)
         let delay = max(allowance.waitMilliseconds, last.isLast ? spacing - sinceLast : 0)
-        guard delay <= 0 else { return .wait(milliseconds: min(Self.lookEveryMilliseconds, delay)) }
+        guard delay <= 0 else { return .wait(milliseconds: min(Self.pollIntervalMilliseconds, delay)) }
         // Reuse a recent snapshot of another process's store: taking one scans its journal, which is slower than the
         // interval between batches.
-        let isReused = queues.ownStore == nil && elapsed - recent.at < Self.reuseLookMilliseconds
+        let isReused = queues.ownStore == nil && elapsed - recent.at < Self.snapshotReuseMilliseconds
         if !isReused {
-            guard let look = try? await look() else { return .drain }
-            recent = (look, elapsed)
-            publish(progress, look)
+            guard let snapshot = try? await snapshot() else { return .drain }
+            recent = (snapshot, elapsed)
+            publish(progress, snapshot)
         }
-        let (look, position) = (recent.look, last.batch.through + 1)
-        guard !queues.board.isInterrupted(region), !isSearching(look, progress), look.row.number == initial.row.number,
-            look.settings == initial.settings, !look.row.isPaused, look.wal == nil,
-            look.row.counters.dead == initial.row.counters.dead
+        let (snapshot, position) = (recent.snapshot, last.batch.through + 1)
+        guard !queues.board.isInterrupted(region), !isSearching(snapshot, progress),
+            snapshot.row.number == initial.row.number,
+            snapshot.settings == initial.settings, !snapshot.row.isPaused, snapshot.wal == nil,
+            snapshot.row.counters.dead == initial.row.counters.dead
         else { return .drain }
         // The appends of another process cause no signal, so poll for them, less often as the queue stays idle.
-        let idle = Next.wait(milliseconds: min(Self.lookEveryMilliseconds, max(spacing, sinceLast) / 2))
-        guard isReused || position < look.row.nextPosition else { return idle }
-        guard var reading = try? await read(from: position, allowance, look, progress) else { return .drain }
+        let idle = Next.wait(milliseconds: min(Self.pollIntervalMilliseconds, max(spacing, sinceLast) / 2))
+        guard isReused || position < snapshot.row.nextPosition else { return idle }
+        guard var reading = try? await read(from: position, allowance, snapshot, progress) else { return .drain }
         guard !reading.head.entries.isEmpty else { return idle }
         if let keys = progress.parked?.keys, !keys.isEmpty {
             reading.head.entries = reading.head.entries.prefix { !keys.contains($0.write.key) }

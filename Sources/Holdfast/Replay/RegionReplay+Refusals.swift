@@ -18,14 +18,14 @@ extension RegionReplay {
     /// After the last attempt, it pauses the replay or parks the entry, as the settings say.
     func refused(
         _ batch: ReplayBatch,
-        _ look: Look,
+        _ snapshot: Snapshot,
         _ reason: String,
         _ progress: inout Progress
     ) async throws(HoldfastError) {
-        let attempts = look.row.attempts + 1
-        guard let most = look.settings.attemptsMax else {
+        let attempts = snapshot.row.attempts + 1
+        guard let most = snapshot.settings.attemptsMax else {
             progress.pace.failed(at: elapsed)
-            let longest = look.settings.backoffMaxMilliseconds(after: progress.pace.failures)
+            let longest = snapshot.settings.backoffMaxMilliseconds(after: progress.pace.failures)
             wait(&progress, atMost: longest, after: reason)
             return try await note(attempts, of: batch)
         }
@@ -43,11 +43,11 @@ extension RegionReplay {
             wait(&progress, atMost: progress.pace.quickBackoffMilliseconds(after: 1), after: reason)
         } else {
             progress.pace.failed(at: elapsed)
-            wait(&progress, atMost: look.settings.backoffMaxMilliseconds(after: attempts), after: reason)
+            wait(&progress, atMost: snapshot.settings.backoffMaxMilliseconds(after: attempts), after: reason)
         }
         guard attempts >= most else { return try await note(attempts, of: batch) }
         progress.wait.skip()
-        switch look.settings.exhaustion {
+        switch snapshot.settings.exhaustion {
         case .halt:
             log(.error, "The replay is paused: an entry reached the attempt limit", position(batch.first, reason))
             try await note(attempts, of: batch)
@@ -55,8 +55,8 @@ extension RegionReplay {
             try await queues.execute(.pause(region, reason: why, until: nil))
         case .park, .parkKey:
             // Pause before parking, so that the replay is paused even after a crash between the two steps.
-            let settled = look.row.counters.retried &+ look.row.counters.dropped
-            try await pauseWhereAllIsRefused(batch, settled, reason, &progress)
+            let settled = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
+            try await pauseIfAllAreRejected(batch, settled, reason, &progress)
             try await park(batch.entries, batch.queue, .attempts, attempts, reason)
         }
     }
@@ -75,7 +75,7 @@ extension RegionReplay {
     /// Pauses the replay if the region seems to refuse every entry, including the batch that is about to be parked.
     ///
     /// The length of the run is derived from the dead letters just before the head, so that it survives a restart.
-    private func pauseWhereAllIsRefused(
+    private func pauseIfAllAreRejected(
         _ batch: ReplayBatch,
         _ settled: UInt64,
         _ reason: String,

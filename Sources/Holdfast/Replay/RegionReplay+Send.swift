@@ -14,21 +14,21 @@ extension RegionReplay {
     }
 
     /// Sends a batch, and acts on the outcome.
-    func deliver(_ batch: ReplayBatch, _ look: Look, _ progress: inout Progress) async throws(HoldfastError) {
-        if let wal = look.wal { return try await deliver(batch, of: wal, look, &progress) }
-        let attempt = await attempt(batch, look, &progress) { [send] in try await send.sink(batch) }
-        try await conclude(attempt, batch, look, &progress)
+    func deliver(_ batch: ReplayBatch, _ snapshot: Snapshot, _ progress: inout Progress) async throws(HoldfastError) {
+        if let wal = snapshot.wal { return try await deliver(batch, of: wal, snapshot, &progress) }
+        let attempt = await attempt(batch, snapshot, &progress) { [send] in try await send.sink(batch) }
+        try await conclude(attempt, batch, snapshot, &progress)
     }
 
     /// Runs and times one send attempt; `body` performs the send.
     func attempt(
         _ batch: ReplayBatch,
-        _ look: Look,
+        _ snapshot: Snapshot,
         _ progress: inout Progress,
         _ body: @escaping @Sendable () async throws -> Void
     ) async -> Attempt {
         let started = begin(batch, &progress)
-        let (timeout, interruption) = (Int64(look.settings.timeoutMilliseconds), interruption(&progress))
+        let (timeout, interruption) = (Int64(snapshot.settings.timeoutMilliseconds), interruption(&progress))
         let outcome = await queues.withStoreReleased(.send(hasFailed: progress.pace.failures > 0)) {
             await send.run(timeout: timeout, interruption, body)
         }
@@ -36,7 +36,7 @@ extension RegionReplay {
     }
 
     /// Handles the outcome of an attempt: acknowledges the batch, or prepares the retry.
-    func conclude(_ attempt: Attempt, _ batch: ReplayBatch, _ look: Look, _ progress: inout Progress)
+    func conclude(_ attempt: Attempt, _ batch: ReplayBatch, _ snapshot: Snapshot, _ progress: inout Progress)
         async throws(HoldfastError)
     {
         switch attempt.outcome {
@@ -50,7 +50,7 @@ extension RegionReplay {
             noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
         case .unavailable(let unavailable):
             progress.attempts += 1
-            missed(unavailable, isLate: attempt.milliseconds >= look.settings.timeoutMilliseconds, &progress)
+            missed(unavailable, isLate: attempt.milliseconds >= snapshot.settings.timeoutMilliseconds, &progress)
         case .declined(let declined):
             progress.attempts += 1
             guard declines.admit() != nil else { return }
@@ -63,8 +63,8 @@ extension RegionReplay {
             try await queues.execute(.pause(region, reason: reason, until: nil))
         case .refused(let reason):
             progress.attempts += 1
-            try await refused(batch, look, reason, &progress)
-            storeWorks()
+            try await refused(batch, snapshot, reason, &progress)
+            clearStoreError()
         }
     }
 
@@ -122,7 +122,7 @@ extension RegionReplay {
         if batch.through <= progress.suspectThrough { progress.acceptsOthers = true }
         progress.wait.succeeded()
         isRetryWanted.store(false, ordering: .relaxed)
-        storeWorks()
+        clearStoreError()
         progress.pace.succeeded(entries: batch.entries.count, after: milliseconds, at: elapsed)
         metrics.delivered(milliseconds: milliseconds)
         let now = queues.now

@@ -14,39 +14,39 @@ extension RegionReplay {
     private static let responseMilliseconds: Int64 = 5000
 
     /// Sends a batch of log entries, and acts on the database's response.
-    func deliver(_ batch: ReplayBatch, of wal: WALState, _ look: Look, _ progress: inout Progress)
+    func deliver(_ batch: ReplayBatch, of wal: WALState, _ snapshot: Snapshot, _ progress: inout Progress)
         async throws(HoldfastError)
     {
         let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
         let delivery = WALDelivery(to: region, log: wal.id, .entries(try batch.entries.map(\.write).map(WALEntry.init)))
-        let attempt = await attempt(batch, look, &progress) {
+        let attempt = await attempt(batch, snapshot, &progress) {
             let received = try await delivery.send(to: target, for: batch)
             response.withLock { $0 = received }
         }
         guard case .delivered = attempt.outcome, let response = response.withLock({ $0 }) else {
-            return try await conclude(attempt, batch, look, &progress)
+            return try await conclude(attempt, batch, snapshot, &progress)
         }
         let through = FailoverCommand.QueuePlace(queue: batch.queue, position: batch.through)
-        try await report(response, through: through, wal, look, &progress)
+        try await report(response, through: through, wal, snapshot, &progress)
         guard response.fits else { return progress.wait.begin(Self.probeMilliseconds, for: nil, at: elapsed) }
         await delivered(batch, attempt, &progress)
         noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
     }
 
     /// Checks that the database of an idle region is at the head of the log, at most once per second (R6).
-    func probe(_ wal: WALState, at head: WALPosition, _ look: Look, _ progress: inout Progress)
+    func probe(_ wal: WALState, at head: WALPosition, _ snapshot: Snapshot, _ progress: inout Progress)
         async throws(HoldfastError)
     {
         let left = progress.probedAt.map { $0 + Self.probeMilliseconds - elapsed } ?? 0
-        guard left <= 0 else { return await waitForChange(after: look.version, atMost: left) }
+        guard left <= 0 else { return await waitForChange(after: snapshot.version, atMost: left) }
         let response = try await exchange(WALDelivery(to: region, log: wal.id, .probe(head)))
         progress.probedAt = elapsed
         guard let response else { return }
-        try await report(response, through: nil, wal, look, &progress)
+        try await report(response, through: nil, wal, snapshot, &progress)
     }
 
     /// Takes one step of a reset: reads the database's cursor, claims the database, and reports the result (R9).
-    func claimDatabase(for wal: WALState, _ look: Look) async throws(HoldfastError) {
+    func claimDatabase(for wal: WALState, _ snapshot: Snapshot) async throws(HoldfastError) {
         guard !wal.isStale else {
             log(.notice, "The store was restored, so its write-ahead log is reset", [:])
             try await queues.execute(.wal(.reset(ifLog: wal.id, nonce: .random(in: 0 ... .max))))
@@ -64,7 +64,7 @@ extension RegionReplay {
         if let cursor, cursor != wal.cursors[region] || isComplete || wal.awaited(among: regions).isEmpty {
             try await queues.execute(.wal(.claimed(region, log: wal.id, cursor)))
         }
-        await waitForChange(after: look.version, atMost: Self.claimMilliseconds)
+        await waitForChange(after: snapshot.version, atMost: Self.claimMilliseconds)
     }
 
     private func walTarget() throws(HoldfastError) -> any ReplayTarget {
@@ -96,15 +96,15 @@ extension RegionReplay {
         _ response: WALResponse,
         through: FailoverCommand.QueuePlace?,
         _ wal: WALState,
-        _ look: Look,
+        _ snapshot: Snapshot,
         _ progress: inout Progress
     ) async throws(HoldfastError) {
         progress.probedAt = elapsed
-        let isMarked = look.row.needsResync
+        let isMarked = snapshot.row.needsResync
         let isNews =
             response.fits
             ? through != nil || isMarked
-            : !isMarked || response.cursor != wal.cursors[region] || look.isPrimary
+            : !isMarked || response.cursor != wal.cursors[region] || snapshot.isPrimary
         // The head may have advanced since this task read it, so only the store can decide whether it was rolled back.
         let isAhead = response.cursor.log == wal.id && response.cursor.position.index > wal.head?.index ?? 0
         if !response.fits {

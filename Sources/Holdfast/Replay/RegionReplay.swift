@@ -84,7 +84,7 @@ final class RegionReplay: Sendable {
     }
 
     /// A snapshot of the queue and its settings.
-    struct Look: Sendable {
+    struct Snapshot: Sendable {
         var version: UInt64
         var row: RegionRow
         var settings: ReplaySettings
@@ -95,7 +95,7 @@ final class RegionReplay: Sendable {
     }
 
     /// The longest time until a waiting replay notices new settings, in milliseconds.
-    static let lookEveryMilliseconds: Int64 = 250
+    static let pollIntervalMilliseconds: Int64 = 250
 
     /// Claims the queue, so that no other service replays it.
     func claim() throws(HoldfastError) -> QueueClaim? { try queues.ownStore?.claimQueue(region) }
@@ -170,66 +170,72 @@ final class RegionReplay: Sendable {
     }
 
     /// Clears the recorded store error after a successful operation.
-    func storeWorks() { status.withLock { ($0.storeError, $0.storeFailures) = (nil, 0) } }
+    func clearStoreError() { status.withLock { ($0.storeError, $0.storeFailures) = (nil, 0) } }
 
     /// Runs one iteration: takes a snapshot of the queue, and then waits or sends.
     private func step(_ progress: inout Progress, _ claim: UInt64) async throws(HoldfastError) {
-        let look = try await look()
+        let snapshot = try await snapshot()
         // Check again, because a shutdown wakes only tasks that are already waiting.
         guard !isEnding else { return }
         // The queue has been replaced by a new one, to which the old state does not apply.
-        if let queue = progress.queue, queue != look.row.number {
-            progress = Progress(pace: CongestionControl(look.settings))
+        if let queue = progress.queue, queue != snapshot.row.number {
+            progress = Progress(pace: CongestionControl(snapshot.settings))
         }
-        progress.queue = look.row.number
+        progress.queue = snapshot.row.number
         progress.isAway = false
         // The end of a pause and new settings take effect at once.
-        if look.row.isPaused || look.settings != progress.pace.settings { progress.wait.skip() }
-        progress.pace.set(look.settings)
-        publish(progress, look)
-        if look.row.isPaused || look.row.entries == 0 {
+        if snapshot.row.isPaused || snapshot.settings != progress.pace.settings { progress.wait.skip() }
+        progress.pace.set(snapshot.settings)
+        publish(progress, snapshot)
+        if snapshot.row.isPaused || snapshot.row.entries == 0 {
             // There is nothing to send, and reading the store has worked.
             progress.busySince = nil
-            storeWorks()
+            clearStoreError()
         }
-        if let wal = look.wal {
+        if let wal = snapshot.wal {
             // A reset stops all writes, so it does not wait for the end of a pause.
-            guard let head = wal.head else { return try await claimDatabase(for: wal, look) }
-            if look.row.entries == 0, !look.row.isPaused { return try await probe(wal, at: head, look, &progress) }
+            guard let head = wal.head else { return try await claimDatabase(for: wal, snapshot) }
+            if snapshot.row.entries == 0, !snapshot.row.isPaused {
+                return try await probe(wal, at: head, snapshot, &progress)
+            }
         }
-        if look.row.isPaused { return try await waitOutPause(look) }
-        guard look.row.entries > 0, !queues.board.isInterrupted(region) else {
-            return await waitForChange(after: look.version)
+        if snapshot.row.isPaused { return try await waitOutPause(snapshot) }
+        guard snapshot.row.entries > 0, !queues.board.isInterrupted(region) else {
+            return await waitForChange(after: snapshot.version)
         }
         guard !isWaiting(&progress) else {
             return await sleep(progress.wait.end - elapsed, afterHeartbeat: progress.heartbeats)
         }
-        var allowance = progress.pace.allowance(at: elapsed, grownTo: grownEntries(look, progress))
+        var allowance = progress.pace.allowance(at: elapsed, grownTo: grownEntries(snapshot, progress))
         guard allowance.waitMilliseconds == 0 else { return await sleep(allowance.waitMilliseconds) }
-        if progress.attemptsAt != look.row.headPosition {
-            progress.attemptsAt = look.row.headPosition
-            progress.attempts = look.row.attempts
+        if progress.attemptsAt != snapshot.row.headPosition {
+            progress.attemptsAt = snapshot.row.headPosition
+            progress.attempts = snapshot.row.attempts
         }
         // One entry is enough to find out whether a diverged database has been replaced.
-        if look.wal != nil, look.row.needsResync { allowance.entries = 1 }
-        if isSearching(look, progress) {
+        if snapshot.wal != nil, snapshot.row.needsResync { allowance.entries = 1 }
+        if isSearching(snapshot, progress) {
             // Binary search for the rejected entry: send the first half of the candidates.
-            let suspects = Int(progress.suspectThrough - look.row.headPosition + 1)
+            let suspects = Int(progress.suspectThrough - snapshot.row.headPosition + 1)
             allowance.entries = min(allowance.entries, max(1, suspects / 2))
         }
-        guard var reading = try await read(from: nil, allowance, look, progress), !reading.head.entries.isEmpty,
-            try await !parkFollowers(&reading.head, look.settings, &progress)
+        guard var reading = try await read(from: nil, allowance, snapshot, progress), !reading.head.entries.isEmpty,
+            try await !parkFollowers(&reading.head, snapshot.settings, &progress)
         else { return }
-        if isSearching(look, progress), look.row.hasGaps {
+        if isSearching(snapshot, progress), snapshot.row.hasGaps {
             // With gaps, the position range overestimates the number of candidates, so bisect the range itself.
             let (first, through) = (reading.head.entries.firstPosition, progress.suspectThrough)
             let last = first + (through - min(through, first)) / 2
             reading.head.entries = reading.head.entries.prefix { $0.position <= last }
         }
-        if let target = pipelineTarget(look) {
-            return try await pipeline(reading, to: target, claim: claim, look, &progress)
+        if let target = pipelineTarget(snapshot) {
+            return try await pipeline(reading, to: target, claim: claim, snapshot, &progress)
         }
-        try await deliver(batch(of: reading.head, attempt: Int(progress.attempts) + 1, claim: claim), look, &progress)
+        try await deliver(
+            batch(of: reading.head, attempt: Int(progress.attempts) + 1, claim: claim),
+            snapshot,
+            &progress
+        )
     }
 
     func batch(of head: ReplayStore.Head, attempt: Int, claim: UInt64) -> ReplayBatch {
@@ -238,26 +244,31 @@ final class RegionReplay: Sendable {
         }
     }
 
-    func look() async throws(HoldfastError) -> Look {
+    func snapshot() async throws(HoldfastError) -> Snapshot {
         let version = queues.signal.version(of: region)
         let region = region
         return try await queues.read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            var look = Look(version: version, row: row, settings: try view.replaySettings(region), wal: try view.wal())
-            guard look.wal != nil else { return look }
+            var snapshot = Snapshot(
+                version: version,
+                row: row,
+                settings: try view.replaySettings(region),
+                wal: try view.wal()
+            )
+            guard snapshot.wal != nil else { return snapshot }
             // Every database must apply every entry of a write-ahead log, so none may become a dead letter.
-            (look.settings.attemptsMax, look.settings.exhaustion) = (nil, .halt)
+            (snapshot.settings.attemptsMax, snapshot.settings.exhaustion) = (nil, .halt)
             if row.needsResync {
                 let statuses = try MachineRows.load([region], rows: try view.machineRows()).regions
-                look.isPrimary = statuses.contains(where: \.role.isActingPrimary)
+                snapshot.isPrimary = statuses.contains(where: \.role.isActingPrimary)
             }
-            return look
+            return snapshot
         }
     }
 
-    private func waitOutPause(_ look: Look) async throws(HoldfastError) {
-        guard let until = look.row.pausedUntil else {
-            return await waitForChange(after: look.version)
+    private func waitOutPause(_ snapshot: Snapshot) async throws(HoldfastError) {
+        guard let until = snapshot.row.pausedUntil else {
+            return await waitForChange(after: snapshot.version)
         }
         let left = until.milliseconds(since: queues.now)
         guard left <= 0 else { return await sleep(left) }
@@ -282,7 +293,7 @@ final class RegionReplay: Sendable {
     private func sleep(_ milliseconds: Int64, afterHeartbeat known: UInt64? = nil) async {
         await queues.withStoreReleased(.wait(milliseconds: milliseconds)) {
             guard let known else { return await doze(milliseconds) }
-            let part = min(milliseconds, Self.lookEveryMilliseconds)
+            let part = min(milliseconds, Self.pollIntervalMilliseconds)
             await queues.heartbeats.wait(for: region, after: known, atMost: part, by: time)
         }
     }
@@ -290,19 +301,19 @@ final class RegionReplay: Sendable {
     /// Sleeps for at most one polling interval, so that the caller notices changed settings.
     private func doze(_ milliseconds: Int64) async {
         // Ignore a cancellation: the callers check for it.
-        try? await time.sleep(milliseconds: min(milliseconds, Self.lookEveryMilliseconds))
+        try? await time.sleep(milliseconds: min(milliseconds, Self.pollIntervalMilliseconds))
     }
 
     // MARK: Status and logging
 
-    func publish(_ progress: Progress, _ look: Look) {
-        let (pace, batch) = (progress.pace, progress.pace.batch(grownTo: grownEntries(look, progress)))
+    func publish(_ progress: Progress, _ snapshot: Snapshot) {
+        let (pace, batch) = (progress.pace, progress.pace.batch(grownTo: grownEntries(snapshot, progress)))
         status.withLock { status in
             status.entriesPerSecondMax = pace.rateNow
             status.batchEntriesMax = Int(batch)
             status.failures = pace.failures
         }
-        metrics.pace(rate: pace.rateNow, batch: Int(batch), secondsToDrained: secondsToDrained(look.row.entries))
+        metrics.pace(rate: pace.rateNow, batch: Int(batch), secondsToDrained: secondsToDrained(snapshot.row.entries))
     }
 
     /// The time to send the rest of the queue at the recent speed, in seconds; nil before the first delivery.

@@ -4,7 +4,7 @@ internal import Platform
 ///
 /// swift-service-lifecycle stops services one after the other. If the controller stops first, a ``ReplayService`` still
 /// needs the open store to acknowledge the batch in flight.
-struct LastOut: Sendable {
+struct ShutdownRefCount: Sendable {
     /// `isLeft`: Whether the controller has stopped and left its store open.
     private let users = Lock((services: 0, isLeft: false))
 

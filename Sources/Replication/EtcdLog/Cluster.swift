@@ -59,9 +59,9 @@ final class Cluster: Sendable {
     func saw(_ header: WireResponseHeader) {
         let isDue = state.withLock { state in
             state.revisionSeen = max(state.revisionSeen, header.revision)
-            return !state.isClosed && state.members.mustLearn()
+            return !state.isClosed && state.members.claimRefresh()
         }
-        if isDue { Task.here { [self] in await learnMembers(of: header.clusterID) } }
+        if isDue { Task.here { [self] in await refreshMembers(of: header.clusterID) } }
     }
 
     /// Switches from `connection` to another member, unless another task has already done so.
@@ -88,8 +88,8 @@ final class Cluster: Sendable {
         _ body: (Connection, Call) async throws -> Reply
     ) async throws(Unanswered) -> Reply {
         do {
-            if isUrgent { return try await askInTurn(timeout ?? configuration.callTimeout, body) }
-            return try await slots.with { try await askInTurn(timeout ?? configuration.callTimeout, body) }
+            if isUrgent { return try await sendWithRetries(timeout ?? configuration.callTimeout, body) }
+            return try await slots.with { try await sendWithRetries(timeout ?? configuration.callTimeout, body) }
         } catch let error as Unanswered {
             throw error
         } catch {
@@ -99,7 +99,7 @@ final class Cluster: Sendable {
         }
     }
 
-    private func askInTurn<Reply>(
+    private func sendWithRetries<Reply>(
         _ timeout: Duration,
         _ body: (Connection, Call) async throws -> Reply
     ) async throws -> Reply {
@@ -170,7 +170,7 @@ final class Cluster: Sendable {
     ///
     /// An advertised address such as `localhost` can lead to a different cluster from here. A new member is therefore
     /// used only after it has responded with this cluster's ID.
-    private func learnMembers(of clusterID: UInt64) async {
+    private func refreshMembers(of clusterID: UInt64) async {
         let timeout = configuration.attemptTimeout
         func list(_ connection: Connection) async throws -> WireMemberListResponse {
             try await attempt(connection, timeout) { try await $0.call(.listMembers, WireMemberListRequest(), $1) }

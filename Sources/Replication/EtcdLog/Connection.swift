@@ -32,7 +32,7 @@ final class Connection: Sendable {
     /// How long a member may be unresponsive before its client is replaced; the time doubles with each replacement.
     private static let patience = (first: Duration.seconds(3), last: Duration.seconds(30))
     /// The size limit of a response, in bytes; a page of 32 entries of 1 MiB fits.
-    private static let answerBytesMax = 64 << 20
+    private static let responseBytesMax = 64 << 20
 
     let endpoint: Endpoint
     private let tls: EtcdConfiguration.TLS?
@@ -199,8 +199,8 @@ final class Connection: Sendable {
         var options = CallOptions.defaults
         options.timeout = timeout
         // The gRPC library applies the request size limit to responses too.
-        options.maxRequestMessageBytes = answerBytesMax
-        options.maxResponseMessageBytes = answerBytesMax
+        options.maxRequestMessageBytes = responseBytesMax
+        options.maxResponseMessageBytes = responseBytesMax
         return options
     }
 }

@@ -56,7 +56,7 @@ struct EntryReader: Sendable {
             let connection = log.cluster.current
             let failure: CallFailure
             do {
-                try await look(connection)
+                try await checkLog(connection)
                 switch try await watch(connection) {
                 case .compacted:
                     if try await readKeys() { return }
@@ -84,7 +84,7 @@ struct EntryReader: Sendable {
     /// - Returns: The index of the last entry.
     /// - Throws: `HoldfastError` with `logWentBack`; ``CallFailure``.
     @discardableResult
-    private func look(_ connection: Connection) async throws -> UInt64 {
+    private func checkLog(_ connection: Connection) async throws -> UInt64 {
         // Read the progress first: entries can be delivered while the request is in flight.
         let before = progress.withLock { (last: $0.last, entry: $0.entry?.index ?? 0) }
         let request = WireRangeRequest.with {
@@ -155,7 +155,7 @@ struct EntryReader: Sendable {
                     return .failed(error)
                 }
             }
-            group.addTask { .failed(try await lookAfter(connection)) }
+            group.addTask { .failed(try await monitor(connection)) }
             defer { group.cancelAll() }
             guard let ending = try await group.next() else { preconditionFailure("a group of two tasks was empty") }
             return ending
@@ -217,7 +217,7 @@ struct EntryReader: Sendable {
     }
 
     /// Monitors an idle watch, and returns if its member is unresponsive or has failed to send committed entries.
-    private func lookAfter(_ connection: Connection) async throws -> CallFailure {
+    private func monitor(_ connection: Connection) async throws -> CallFailure {
         var messages = -1
         var isBehind = false
         while true {
@@ -231,7 +231,7 @@ struct EntryReader: Sendable {
             let last = progress.withLock { $0.last }
             let head: UInt64
             do {
-                head = try await look(connection)
+                head = try await checkLog(connection)
             } catch let error as CallFailure {
                 return error
             }

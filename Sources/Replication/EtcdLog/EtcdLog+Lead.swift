@@ -50,15 +50,15 @@ extension EtcdLog {
     private func campaign(_ name: String) async throws -> Held {
         while true {
             try Task.checkCancellation()
-            let look = try await read(keys.leader, keysOnly: true, isUrgent: true)
-            guard let key = look.kvs.first else {
+            let response = try await read(keys.leader, keysOnly: true, isUrgent: true)
+            guard let key = response.kvs.first else {
                 if let held = try await stand(name) { return held }
                 continue
             }
             // After an outage, etcd resets every lease to its full TTL. Revoke this process's old lease instead of
             // waiting for it to expire.
             if key.lease == unrevoked.withLock({ $0 }), await revoke(key.lease) { continue }
-            await leaderChanges(after: look.header.revision)
+            await leaderChanges(after: response.header.revision)
         }
     }
 
@@ -136,7 +136,7 @@ extension EtcdLog {
                 return .leadership
             }
             group.addTask { [self] in
-                await leaderGoes(held.election)
+                await waitForElectionEnd(held.election)
                 return .leadership
             }
             var isLost = false
@@ -181,11 +181,11 @@ extension EtcdLog {
     }
 
     /// Returns when the election's key was deleted or belongs to another election, or when the task is cancelled.
-    private func leaderGoes(_ election: Election) async {
+    private func waitForElectionEnd(_ election: Election) async {
         while !Task.isCancelled {
-            guard let look = try? await cluster.get(keys.leader, keysOnly: true, isUrgent: true) else { continue }
-            guard look.kvs.first?.createRevision == election.revision else { return }
-            await leaderChanges(after: look.header.revision)
+            guard let response = try? await cluster.get(keys.leader, keysOnly: true, isUrgent: true) else { continue }
+            guard response.kvs.first?.createRevision == election.revision else { return }
+            await leaderChanges(after: response.header.revision)
         }
     }
 

@@ -15,7 +15,7 @@ struct Members: Sendable {
     }
 
     /// The interval between refreshes of the member list.
-    private static let learnEvery = Duration.seconds(5)
+    private static let refreshInterval = Duration.seconds(5)
     /// The maximum number of attempts to connect to a discovered address.
     ///
     /// Some members can only be reached from their own network.
@@ -26,7 +26,7 @@ struct Members: Sendable {
     private var failures = 0
     /// The number of attempts for each discovered address.
     private var tries: [Endpoint: Int] = [:]
-    private var learnAt = ContinuousClock.now
+    private var nextRefresh = ContinuousClock.now
 
     init(_ configured: [Connection]) {
         current = configured[0]
@@ -49,15 +49,15 @@ struct Members: Sendable {
         guard let next, next.connection !== connection else { return nil }
         current = next.connection
         // The failed member may have been replaced, so refresh the member list soon.
-        learnAt = .now
+        nextRefresh = .now
         tries = [:]
         return current
     }
 
     /// Whether the member list is due for a refresh; returns true to only one caller per interval.
-    mutating func mustLearn() -> Bool {
-        guard ContinuousClock.now >= learnAt else { return false }
-        learnAt = ContinuousClock.now + Self.learnEvery
+    mutating func claimRefresh() -> Bool {
+        guard ContinuousClock.now >= nextRefresh else { return false }
+        nextRefresh = ContinuousClock.now + Self.refreshInterval
         return true
     }
 

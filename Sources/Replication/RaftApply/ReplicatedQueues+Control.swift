@@ -49,7 +49,7 @@ extension ReplicatedQueues: ControlTarget {
         return outcome
     }
 
-    func endOverdueClosing() async { try? await replica.endOverdueClosing(controller.session) }
+    func finishOverdueChange() async { try? await replica.finishOverdueChange(controller.session) }
 
     func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError) -> FailoverOutcome {
         let (bare, context) = command.parts

@@ -28,17 +28,17 @@ extension Journal {
     ) throws -> JournalEnd {
         var scan = try whole(directory, id)
         var last = number
-        var lookedAgainAfter: UInt64?
+        var recheckedAfter: UInt64?
         while true {
             let next = last &+ 1
             if let trace = scan.records[next], trace.isWhole, let content = scan.content(next, trace) {
                 try body(next, trace.sector.mark, content)
                 last = next
-            } else if besideWriter, lookedAgainAfter != last, scan.records.keys.contains(where: { $0 > last }) {
+            } else if besideWriter, recheckedAfter != last, scan.records.keys.contains(where: { $0 > last }) {
                 // The scan is not atomic: it may have missed a record that was being written and found the next one.
                 // Rescan once.
                 scan = try whole(directory, id)
-                lookedAgainAfter = last
+                recheckedAfter = last
             } else {
                 return end(scan, after: last, neededAfter: number, besideWriter: besideWriter)
             }

@@ -22,7 +22,7 @@ package struct TreeRecord: Sendable, Hashable {
     /// record.
     ///
     /// LMDB would give such a tree a wrong depth on the next insert.
-    var isEmptyByHalf: Bool { isEmpty && (depth, branchPages, leafPages, overflowPages, entries) != (0, 0, 0, 0, 0) }
+    var isTornEmpty: Bool { isEmpty && (depth, branchPages, leafPages, overflowPages, entries) != (0, 0, 0, 0, 0) }
 }
 
 extension TreeRecord {

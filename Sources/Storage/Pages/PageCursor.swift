@@ -45,7 +45,7 @@ package struct PageCursor {
         self.tree = tree
         self.lastPage = lastPage
         self.isByNumber = isByNumber
-        guard !tree.isEmptyByHalf else {
+        guard !tree.isTornEmpty else {
             throw PageError("a tree has no pages, but claims \(tree.depth) levels and \(tree.entries) rows")
         }
         guard !tree.isEmpty else { return }

@@ -200,7 +200,7 @@ package struct PageWalk: Sendable {
         isByNumber: Bool = false,
         _ pair: (_ leaf: Page, _ node: Int) -> Void
     ) throws(PageError) {
-        guard !tree.isEmptyByHalf else {
+        guard !tree.isTornEmpty else {
             isWhole = false
             return note(
                 "depth",

@@ -33,11 +33,11 @@ struct FrameColumns: Sendable {
     /// Each entry's timestamp; empty if no entry has one.
     var timestamps: [Timestamp?] = []
     /// The offsets of the entries' byte strings in the content.
-    var clocks, keys, values: StringPlaces
+    var clocks, keys, values: StringRanges
 
     init(count: Int) {
         self.count = count
-        clocks = StringPlaces(count)
+        clocks = StringRanges(count)
         (keys, values) = (clocks, clocks)
     }
 
@@ -73,7 +73,7 @@ struct FrameColumns: Sendable {
     }
 }
 
-extension StringPlaces {
+extension StringRanges {
     /// The offsets of `count` strings with these sizes, which must be shorter than 4 GiB together.
     init(_ count: Int, _ sizes: FrameColumns.Numbers) {
         if sizes.all.isEmpty, sizes.step == 0 {

@@ -23,9 +23,9 @@ extension FrameContent {
         let clocks = FrameColumns.Numbers(alike == nil ? count : 0) { UInt64(writes[$0].clock.count) }
         let keys = alike?.keys ?? FrameColumns.Numbers(count) { UInt64(writes[$0].key.count) }
         let values = alike?.values ?? FrameColumns.Numbers(count) { UInt64(writes[$0].value.count) }
-        columns.clocks = StringPlaces(count, clocks)
-        columns.keys = StringPlaces(count, keys)
-        columns.values = StringPlaces(count, values)
+        columns.clocks = StringRanges(count, clocks)
+        columns.keys = StringRanges(count, keys)
+        columns.values = StringRanges(count, values)
         let numbersMax =
             columns.incarnations.sizeMax(count) + columns.sequences.sizeMax(count) + columns.times.sizeMax(count)
             + stamps.sizeMax(count) + clocks.sizeMax(count) + keys.sizeMax(count) + values.sizeMax(count)

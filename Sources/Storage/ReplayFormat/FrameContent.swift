@@ -114,13 +114,13 @@ package enum FrameContent {
         _ count: Int,
         _ reader: inout ByteReader,
         _ field: StaticString
-    ) throws(FormatError) -> StringPlaces {
+    ) throws(FormatError) -> StringRanges {
         let sizes = try readNumbers(count, &reader, field)
         // Limit each size, so that the sum cannot overflow. A size that is too large still makes the sum too large.
         let limited = { (index: Int) in min(sizes[index], UInt64(bytesMax) + 1) }
         let size = sizes.rise(by: 0, count) ? UInt64(count) * limited(0) : (0..<count).reduce(0) { $0 + limited($1) }
         guard size <= UInt64(reader.remaining) else { throw FormatError("\(field) end too early") }
-        var places = StringPlaces(count, sizes)
+        var places = StringRanges(count, sizes)
         places.start = reader.offset
         try reader.skip(places.size, field)
         return places

@@ -18,13 +18,13 @@ package final class ReplayStore: Sendable {
     /// The store's identity.
     package let storeID: StoreID
     package let options: StoreOptions
-    let collector: GroupCommit
+    let groupCommit: GroupCommit
     package let codec: FrameCodec
     private let processID = System.processID
     let opened: Lock<Opened?>
     let catalog: Lock<StoreCatalog>
     /// Wakes tasks when queues have changed.
-    package var signal: QueueSignal { collector.signal }
+    package var signal: QueueSignal { groupCommit.signal }
     /// Counts the heartbeats of each region, and wakes the replays that wait for one.
     package let heartbeats = QueueSignal()
     /// The queues that a replay or a drain has claimed, keyed by region.
@@ -46,19 +46,19 @@ package final class ReplayStore: Sendable {
         _ path: String,
         _ core: StoreCore,
         _ options: StoreOptions,
-        _ collector: GroupCommit,
+        _ groupCommit: GroupCommit,
         _ opened: Opened
     ) {
         self.path = path
         self.codec = core.codec
         self.options = options
-        self.collector = collector
+        self.groupCommit = groupCommit
         self.storeID = core.superblock.store
         self.catalog = core.catalog
         self.opened = Lock(opened)
     }
 
-    deinit { collector.abandon() }
+    deinit { groupCommit.abandon() }
 
     // MARK: Opening
 
@@ -104,11 +104,11 @@ package final class ReplayStore: Sendable {
         _ opened: (Result<(ReplayStore, Value), HoldfastError>) -> Void
     ) {
         System.holdBackFileSizeSignal()
-        let collector = GroupCommit()
+        let groupCommit = GroupCommit()
         var directory: StoreDirectory?
         var failure: HoldfastError?
         do throws(HoldfastError) {
-            try serve(collector, path, opening, cluster, options, prepare, &directory, opened)
+            try serve(groupCommit, path, opening, cluster, options, prepare, &directory, opened)
         } catch {
             failure = error.at(path)
         }
@@ -117,14 +117,14 @@ package final class ReplayStore: Sendable {
         directory?.closeEnvironment()
         directory = nil
         if let failure { opened(.failure(failure)) }
-        collector.end()
+        groupCommit.end()
     }
 
     /// Opens the store, reports this to the caller, and runs transactions until the store is closed.
     ///
     /// Throws when the store cannot be opened.
     private static func serve<Value: Sendable>(
-        _ collector: GroupCommit,
+        _ groupCommit: GroupCommit,
         _ path: String,
         _ opening: Opening,
         _ cluster: [UInt8]?,
@@ -153,12 +153,12 @@ package final class ReplayStore: Sendable {
             core.ended(committed: true)
             core.publish()
             let open = Opened(environment: core.environment, directory: directory)
-            opened(.success((ReplayStore(path, core, options, collector, open), value)))
+            opened(.success((ReplayStore(path, core, options, groupCommit, open), value)))
         }
-        Transactor.run(collector, core)
+        Transactor.run(groupCommit, core)
         FaultPoint.reach(.close)
         // After a failure, the content of the file and the length that it needs are unknown.
-        guard collector.staged.withLock({ $0.poison == nil }) else {
+        guard groupCommit.staged.withLock({ $0.poison == nil }) else {
             // Release the directory only when nothing writes to it any more.
             try? core.running?.wait()
             return
@@ -217,7 +217,7 @@ package final class ReplayStore: Sendable {
     package func close() async {
         // A forked child has no writer thread, and owns nothing that it could close.
         guard processID == System.processID else { return }
-        await collector.close()
+        await groupCommit.close()
         // Running reads hold the environment, so wait for them.
         await withCheckedContinuation { waiting in readers.async(flags: .barrier) { waiting.resume() } }
         opened.withLock { opened in
@@ -229,12 +229,12 @@ package final class ReplayStore: Sendable {
     // MARK: Changing
 
     /// The error of the last append if it failed for lack of disk space; otherwise nil.
-    package var spaceRefusal: HoldfastError? { collector.spaceRefusal.withLock { $0 } }
+    package var spaceRefusal: HoldfastError? { groupCommit.spaceRefusal.withLock { $0 } }
 
     /// Throws if a change would be refused: after a close or a failure, and in a forked child.
     package func checkUsable() throws(HoldfastError) {
         try checkProcess()
-        let error = collector.staged.withLock { $0.poison ?? ($0.isClosing ? GroupCommit.closed : nil) }
+        let error = groupCommit.staged.withLock { $0.poison ?? ($0.isClosing ? GroupCommit.closed : nil) }
         if let error { throw error.at(path) }
     }
 
@@ -280,7 +280,7 @@ package final class ReplayStore: Sendable {
         )
         let answer = await withTaskCancellationHandler {
             await WaitingTask<GroupCommit.Answer>.wait { waiting in
-                let error = collector.submit(bytes: call.bytes) { $0.appends.add(call, waiting) }
+                let error = groupCommit.submit(bytes: call.bytes) { $0.appends.add(call, waiting) }
                 if let error { waiting.wake(with: GroupCommit.Answer(outcome: .refused(error))) }
                 // If the task was cancelled before `submit`, the cancellation handler found no call to remove.
                 if call.isCancelled.load(ordering: .acquiring) { cancel(call) }
@@ -288,7 +288,7 @@ package final class ReplayStore: Sendable {
         } onCancel: {
             cancel(call)
         }
-        answer.others?.tell()
+        answer.others?.resumeCallers()
         switch answer.outcome {
         case .queued(let receipts): return receipts
         case .single(let position, let transaction):
@@ -311,7 +311,7 @@ package final class ReplayStore: Sendable {
 
     private func cancel(_ call: AppendCall) {
         call.isCancelled.store(true, ordering: .releasing)
-        guard let waiting = collector.cancel(call) else { return }
+        guard let waiting = groupCommit.cancel(call) else { return }
         let error = HoldfastError(
             code: .cancelled,
             message: "The task was cancelled before anything of the call was queued."
@@ -350,7 +350,7 @@ package final class ReplayStore: Sendable {
                 },
                 end: { waiting.resume(returning: $0) }
             )
-            if let error = collector.submit(bytes: isShort ? 0 : .max, { $0.controls.append(control) }) {
+            if let error = groupCommit.submit(bytes: isShort ? 0 : .max, { $0.controls.append(control) }) {
                 waiting.resume(returning: error)
             }
         }
@@ -373,7 +373,7 @@ package final class ReplayStore: Sendable {
                 run: { _ in nil },
                 end: { waiting.resume(returning: $0) }
             )
-            if let error = collector.submit(bytes: .max, { $0.controls.append(control) }) {
+            if let error = groupCommit.submit(bytes: .max, { $0.controls.append(control) }) {
                 waiting.resume(returning: error)
             }
         }

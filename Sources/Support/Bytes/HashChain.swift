@@ -16,8 +16,8 @@ extension OutputSpan<UInt8> {
         after hash: Hash128,
         numbersFrom first: UInt64,
         at offset: Int,
-        _ keys: StringPlaces,
-        _ values: StringPlaces,
+        _ keys: StringRanges,
+        _ values: StringRanges,
         in content: Span<UInt8>
     ) -> Hash128 {
         precondition(keys.count == values.count, "\(keys.count) keys and \(values.count) values")
@@ -54,7 +54,7 @@ extension OutputSpan<UInt8> {
     }
 }
 
-extension StringPlaces {
+extension StringRanges {
     fileprivate func areIn(_ content: Span<UInt8>) -> Bool { start >= 0 && start <= content.count - size }
 
     /// Returns the size of a string, and advances `end` from the end of the previous string to the end of this one.

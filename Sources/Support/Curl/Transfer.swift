@@ -31,7 +31,7 @@ private import Platform
     private var answer = CurlResponse()
     private var headBytes = 0
     /// When the response headers were complete, or when data last arrived if the whole body is needed; nil before that.
-    private var answeredNanoseconds: UInt64?
+    private var respondedNanoseconds: UInt64?
     private var isBodyTooLong = false
 
     init(_ request: CurlRequest, _ pool: ConnectionPool) throws(CurlError) {
@@ -56,9 +56,9 @@ private import Platform
     /// The result; nil while the transfer is still in progress.
     func result(isCancelled: Bool) -> Result<CurlResponse, CurlError>? {
         let now = System.monotonicNanoseconds
-        if let answeredNanoseconds {
+        if let respondedNanoseconds {
             let limit = wholeBodyBytesMax == nil ? Self.bodyNanosecondsMax : Self.stallNanosecondsMax
-            let isEnough = isBodyTooLong || now - answeredNanoseconds > limit
+            let isEnough = isBodyTooLong || now - respondedNanoseconds > limit
             guard isEnough || isCancelled || code != nil else { return nil }
             answer.isBroken = code != 0 && (!isEnough || wholeBodyBytesMax != nil)
             return .success(answer)
@@ -163,7 +163,7 @@ private import Platform
     private func takeHeader(_ bytes: [UInt8]) -> Int {
         headBytes += bytes.count
         guard headBytes <= Self.headBytesMax else { return 0 }
-        guard answeredNanoseconds == nil else { return bytes.count }
+        guard respondedNanoseconds == nil else { return bytes.count }
         let line = String(decoding: bytes, as: UTF8.self)
         if let colon = line.firstIndex(of: ":") {
             let words = line[colon...].dropFirst().split(whereSeparator: \.isWhitespace)
@@ -171,7 +171,7 @@ private import Platform
         } else if line == "\r\n" || line == "\n" {
             answer.status = unsafe holdfast_curl_status(handle)
             // The final response follows an interim one, such as 100 or 103.
-            if answer.status < 200 { answer.headers = [:] } else { answeredNanoseconds = System.monotonicNanoseconds }
+            if answer.status < 200 { answer.headers = [:] } else { respondedNanoseconds = System.monotonicNanoseconds }
         }
         return bytes.count
     }
@@ -179,7 +179,7 @@ private import Platform
     /// Handles a chunk of the body; returns the number of bytes consumed.
     private func takeBody(_ bytes: [UInt8]) -> Int {
         // A body that is needed in full has no overall deadline, only a stall timeout.
-        if wholeBodyBytesMax != nil { answeredNanoseconds = System.monotonicNanoseconds }
+        if wholeBodyBytesMax != nil { respondedNanoseconds = System.monotonicNanoseconds }
         if let download, answer.status == 200 { return download(bytes) ? bytes.count : 0 }
         let taken = bytes.prefix((wholeBodyBytesMax ?? Self.bodyBytesMax) - answer.body.count)
         answer.body += taken

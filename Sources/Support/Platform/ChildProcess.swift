@@ -99,7 +99,7 @@ private import Glibc
     }
 
     /// How the process ended; nil while it runs.
-    package func look() throws(SystemError) -> Ending? {
+    package func poll() throws(SystemError) -> Ending? {
         try ending.withLock { (ending) throws(SystemError) in
             if let ending { return ending }
             var status: CInt = 0
@@ -120,7 +120,7 @@ private import Glibc
     package func wait(atMost nanoseconds: UInt64? = nil) throws(SystemError) -> Ending? {
         let start = System.monotonicNanoseconds
         while true {
-            if let ending = try look() { return ending }
+            if let ending = try poll() { return ending }
             let left = nanoseconds.map { limit in
                 let passed = System.monotonicNanoseconds - start
                 return limit > passed ? limit - passed : 0

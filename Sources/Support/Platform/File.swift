@@ -170,7 +170,7 @@ package struct FileIdentity: Sendable, Hashable {
     ///
     /// - Returns: False if the reader has gone away; always true for files and terminals, which have no reader.
     package func isReadToTheEnd(lingering milliseconds: CInt) -> Bool {
-        guard let question = unreadQuestion else { return true }
+        guard let question = unreadBytesRequest else { return true }
         var unread: CInt = 0
         while unsafe ioctl(descriptor, question, &unread) == 0, unread > 0 {
             if isReaderGone(within: Self.readMilliseconds) { return false }
@@ -182,7 +182,7 @@ package struct FileIdentity: Sendable, Hashable {
     private static let readMilliseconds: CInt = 5
 
     /// The `ioctl` request for the number of unread bytes; nil for anything but a pipe or a socket.
-    private var unreadQuestion: UInt? {
+    private var unreadBytesRequest: UInt? {
         guard let status = try? status() else { return nil }
         return switch status.st_mode & S_IFMT {
         case S_IFIFO: UInt(FIONREAD)
@@ -306,7 +306,7 @@ package struct FileIdentity: Sendable, Hashable {
     }
 
     /// Whether the descriptor is a pipe or a socket, whose data cannot be read a second time.
-    package var isStream: Bool { unreadQuestion != nil }
+    package var isStream: Bool { unreadBytesRequest != nil }
 
     /// Whether the descriptor is a character device, such as a terminal or `/dev/null`.
     package var isCharacterDevice: Bool { (try? status()).map { $0.st_mode & S_IFMT == S_IFCHR } ?? false }

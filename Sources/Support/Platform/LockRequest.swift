@@ -84,7 +84,7 @@ package struct LockWait {
 
     /// Waits until the request has ended, or the time limit is reached.
     private func stand(in request: LockRequest, _ holder: () -> String?) {
-        var (seen, waited, isTold) = (holder(), Int64(0), false)
+        var (seen, waited, isReported) = (holder(), Int64(0), false)
         while waited < milliseconds {
             let step = min(1000, milliseconds - waited)
             let part = isOver == nil ? step : 20
@@ -92,8 +92,8 @@ package struct LockWait {
                 if request.wait(milliseconds: min(part, step - begin)) || isOver?() == true { return }
             }
             waited += step
-            if !isTold, step == 1000 { slow() }
-            isTold = true
+            if !isReported, step == 1000 { slow() }
+            isReported = true
             let now = holder()
             if now != seen { (seen, waited) = (now, 0) }
         }

@@ -3,7 +3,7 @@ package final class LogThrottle: Sendable {
     private static let pauseMilliseconds: Int64 = 60_000
 
     private struct State: Sendable {
-        var toldAt: Int64?
+        var reportedAt: Int64?
         var heldBack = 0
     }
 
@@ -18,11 +18,11 @@ package final class LogThrottle: Sendable {
     package func admit() -> Int? {
         let now = clock()
         return state.withLock { state in
-            if let toldAt = state.toldAt, now - toldAt < Self.pauseMilliseconds {
+            if let reportedAt = state.reportedAt, now - reportedAt < Self.pauseMilliseconds {
                 state.heldBack += 1
                 return nil
             }
-            defer { state = State(toldAt: now) }
+            defer { state = State(reportedAt: now) }
             return state.heldBack
         }
     }
@@ -31,7 +31,7 @@ package final class LogThrottle: Sendable {
     package func end() -> Bool {
         state.withLock { state in
             defer { state = State() }
-            return state.toldAt != nil
+            return state.reportedAt != nil
         }
     }
 }

@@ -81,7 +81,7 @@ package struct ShellCommand: Sendable {
                 process.kill()
             }
             if ready[0] { hasErrors = Self.pass(standardError, &lastLine, errorOutput) }
-            guard let ending = try process.look() else { continue }
+            guard let ending = try process.poll() else { continue }
             // Read the output that the command wrote before its end. Do not wait for background processes, which can
             // write more.
             var left = 64

@@ -70,8 +70,8 @@ private func sector(
         func endIfRight() throws -> JournalEnd? {
             let found = try read()
             guard found.records == Array(records.prefix(found.records.count)) else { return nil }
-            let isTold = found.end.damage?.number == freed + UInt64(found.records.count) + 1
-            return isTold || found.end == .clean && found.records.count == records.count ? found.end : nil
+            let isReported = found.end.damage?.number == freed + UInt64(found.records.count) + 1
+            return isReported || found.end == .clean && found.records.count == records.count ? found.end : nil
         }
     }
 

@@ -73,7 +73,7 @@ private struct MeasuredNode {
         }
         let memories = "\(memory.first ?? []) to \(memory.last ?? [])"
         print("\(rounds) rounds, the slowest return took \(worst), memory \(memories)")
-        for node in nodes { #expect(try node.process.look() == nil, "a replica has ended") }
+        for node in nodes { #expect(try node.process.poll() == nil, "a replica has ended") }
         // Short runs still fill caches.
         if rounds > 100 {
             #expect(worst < .seconds(2))

@@ -85,7 +85,7 @@ final class Node: Sendable {
     func restartIfEnded() throws {
         let hasEnded = process.withLock { process in
             guard let child = process else { return false }
-            return ((try? child.look()) ?? nil) != nil
+            return ((try? child.poll()) ?? nil) != nil
         }
         if hasEnded {
             end(by: SIGKILL)

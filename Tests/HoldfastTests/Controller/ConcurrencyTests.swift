@@ -297,7 +297,7 @@ private final class GateTime: TimeSource {
         tasks += (2...50).map { append($0) }
         try await until { controller.staged.appends >= 49 }
         let closing = Task { await controller.store.close() }
-        try await until { controller.store.collector.staged.withLock { $0.isClosing } }
+        try await until { controller.store.groupCommit.staged.withLock { $0.isClosing } }
         #expect(await code { try await controller.append([write(51)], to: "eu") } == .closed)
         time.open()
         var outcomes: [HoldfastError.Code?] = []

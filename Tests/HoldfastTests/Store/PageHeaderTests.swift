@@ -88,7 +88,7 @@ import Testing
         _ controller: RegionFailoverController,
         _ region: RegionID,
         max: Int
-    ) async throws -> (writes: [OutstandingWrite], isTold: Bool, isHeldUp: Bool) {
+    ) async throws -> (writes: [OutstandingWrite], isReported: Bool, isHeldUp: Bool) {
         var found: [OutstandingWrite] = []
         do throws(HoldfastError) {
             while true {
@@ -152,10 +152,10 @@ import Testing
             let whole = try await drain(controller, Self.whole, max: 1000)
             await controller.close()
             let message: Comment = "seed \(seed), \(what)"
-            #expect(whole.writes == sent[Self.whole] && !whole.isTold, message)
+            #expect(whole.writes == sent[Self.whole] && !whole.isReported, message)
             let right = sent[Self.damaged] ?? []
             #expect(Set(damaged.writes).isSubset(of: right), message)
-            #expect(damaged.writes == right || damaged.isTold, message)
+            #expect(damaged.writes == right || damaged.isReported, message)
             // A page of zeros names no other pages, so it costs only its own block, and blocks nothing.
             if what.contains("zeros") {
                 #expect(!damaged.isHeldUp && right.count - damaged.writes.count <= 30, message)

@@ -164,8 +164,8 @@ import Testing
                 // unknown.
                 let made = others.filter { $0.value != Noise.write($0.value.sequence, $0.value.value.count) }
                 #expect(made.isEmpty, "seed \(seed), page \(page), \(region): \(made.keys.sorted())")
-                let isTold = report.regions.first { $0.region == region }?.isAcknowledgedUnknown == true
-                #expect(others.isEmpty || isTold, "seed \(seed), page \(page), \(region): \(others.keys.sorted())")
+                let isReported = report.regions.first { $0.region == region }?.isAcknowledgedUnknown == true
+                #expect(others.isEmpty || isReported, "seed \(seed), page \(page), \(region): \(others.keys.sorted())")
             }
         }
         #expect(recovered > 0, "seed \(seed)")

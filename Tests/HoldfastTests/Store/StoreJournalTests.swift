@@ -121,7 +121,7 @@ import Testing
         add(2)
         #expect(keys(above: 7) == [1, 2])
         #expect(keys(above: 8) == [2], "the running checkpoint was just written")
-        catalog.settleLater()
+        catalog.completeBackgroundCheckpoint()
         add(3)
         #expect(keys(above: 8) == [2, 3])
         #expect(keys(above: 7) == nil, "a later checkpoint has replaced this commit")

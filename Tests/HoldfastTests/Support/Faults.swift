@@ -66,7 +66,7 @@ final class WriterHold: Sendable {
 extension RegionFailoverController {
     /// The number of appends, and of other calls, that wait for the writer thread.
     var staged: (appends: Int, controls: Int) {
-        store.collector.staged.withLock { ($0.appends.count, $0.controls.count) }
+        store.groupCommit.staged.withLock { ($0.appends.count, $0.controls.count) }
     }
 
     /// Poisons the store: a transaction fails, and the state on the disk cannot be read again.

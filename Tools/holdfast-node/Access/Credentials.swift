@@ -59,7 +59,7 @@ final class Credentials: Sendable {
         var tokensProblem: String?
     }
 
-    private static let lookEvery = Duration.seconds(1)
+    private static let pollInterval = Duration.seconds(1)
 
     private let paths: [String: String]
     private let tokensPath: String?
@@ -118,7 +118,7 @@ final class Credentials: Sendable {
         guard !paths.isEmpty || tokensPath != nil else { return }
         var seen = (files: content.withLock { $0.files }, tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
         while true {
-            try await Task.sleep(for: Self.lookEvery)
+            try await Task.sleep(for: Self.pollInterval)
             let now = (files: TLSFiles(reading: paths), tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
             reloadTokens()
             guard now != seen else { continue }

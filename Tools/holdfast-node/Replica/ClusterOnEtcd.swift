@@ -18,7 +18,7 @@ struct ClusterOnEtcd: Cluster {
 
     func checkWrites() async throws(HoldfastError) { try await log.checkWrites() }
 
-    func look() async throws(HoldfastError) -> ClusterProgress {
+    func progress() async throws(HoldfastError) -> ClusterProgress {
         let (leader, last, reports) = (try await log.leader(), try await log.barrier(), try await log.members())
         var addresses: [String: String] = [:]
         for report in reports { addresses[report.member] = try await log.node(report.member)?.address }

@@ -14,7 +14,7 @@ struct NodeName: Sendable {
     let name: String
     /// The address of this process's HTTP API.
     let address: String
-    let lookEveryMilliseconds: Int64
+    let pollIntervalMilliseconds: Int64
     private let process = String(UInt64.random(in: 0...(.max)), radix: 16)
 
     /// Holds the name until the task is cancelled.
@@ -37,7 +37,7 @@ struct NodeName: Sendable {
             } catch {
                 guard error.code == .logUnavailable || error.code == .outcomeUnknown else { throw error }
             }
-            try await Task.sleep(for: .milliseconds(lookEveryMilliseconds))
+            try await Task.sleep(for: .milliseconds(pollIntervalMilliseconds))
         }
     }
 

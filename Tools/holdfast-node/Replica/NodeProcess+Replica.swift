@@ -53,7 +53,7 @@ extension NodeProcess {
             log: log,
             name: name,
             address: endpoint.base,
-            lookEveryMilliseconds: options.maintenanceMilliseconds
+            pollIntervalMilliseconds: options.maintenanceMilliseconds
         )
         logger.notice(
             "Ready",

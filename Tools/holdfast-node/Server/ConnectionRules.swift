@@ -36,7 +36,7 @@ final class ConnectionRules: ChannelDuplexHandler {
     /// Whether the final response has been sent, after which input is discarded.
     private var isOver = false
     /// The timer for the next check for a stalled request.
-    private var look: Scheduled<Void>?
+    private var stallTimer: Scheduled<Void>?
     /// The timer that closes the connection if the client does not.
     private var end: Scheduled<Void>?
 
@@ -45,7 +45,7 @@ final class ConnectionRules: ChannelDuplexHandler {
     func handlerAdded(context: ChannelHandlerContext) { if refusal != nil { close(context, in: Self.lingerTime) } }
 
     func channelInactive(context: ChannelHandlerContext) {
-        look?.cancel()
+        stallTimer?.cancel()
         end?.cancel()
         context.fireChannelInactive()
     }
@@ -73,7 +73,7 @@ final class ConnectionRules: ChannelDuplexHandler {
         arrivedAt = .now()
         // Data has arrived, but not yet a complete request head.
         if arrival == .nothing, unanswered.isEmpty { arrival = .part }
-        if arrival != .nothing, look == nil { checkForStall(context) }
+        if arrival != .nothing, stallTimer == nil { checkForStall(context) }
         context.fireChannelReadComplete()
     }
 
@@ -85,8 +85,8 @@ final class ConnectionRules: ChannelDuplexHandler {
 
     private func checkForStall(_ context: ChannelHandlerContext) {
         let limit = TimeAmount.seconds(Int64(limits.stallSeconds))
-        look = context.eventLoop.assumeIsolated().scheduleTask(deadline: arrivedAt + limit) { [self] in
-            look = nil
+        stallTimer = context.eventLoop.assumeIsolated().scheduleTask(deadline: arrivedAt + limit) { [self] in
+            stallTimer = nil
             guard arrival != .nothing, !isOver else { return }
             if unanswered.count > (arrival == .head ? 1 : 0) {
                 // An earlier pipelined request is still being handled, so the client is not at fault.

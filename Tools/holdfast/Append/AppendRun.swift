@@ -86,7 +86,7 @@ final class AppendRun {
                 read += 1
                 progress.note(read, done: source.bytesRead)
                 guard commits.count == batch else { continue }
-                skipped.tell()
+                skipped.report()
                 try checkSignal()
                 try await commits.submit()
             }
@@ -137,7 +137,7 @@ final class AppendRun {
             current = nil
             return nil
         }
-        let again = commits.goingOn(after: object.place())
+        let again = commits.resumeAdvice(after: object.place())
         let advice: String =
             if fault.lacksIncarnation {
                 "Add --incarnation N to the command, for objects without an incarnation."

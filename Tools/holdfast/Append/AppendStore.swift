@@ -6,7 +6,7 @@ import Platform
 /// A connection to a service stays open, because it blocks no other process.
 final class AppendStore {
     /// The idle time after which the store is closed, and how long its lock is held while another process waits.
-    private static let keptMilliseconds: Int64 = 1000
+    private static let holdMilliseconds: Int64 = 1000
 
     private let path: StorePath
     private let interruption: Interruption
@@ -28,8 +28,8 @@ final class AppendStore {
     /// Whether the store should be closed now; `idleMilliseconds` is the time since the last input.
     func isInTheWay(idleMilliseconds: Int64) -> Bool {
         guard access?.isOwn == true else { return false }
-        guard idleMilliseconds < Self.keptMilliseconds else { return true }
-        let hasHadTurn = idleMilliseconds > 0 || System.elapsedMilliseconds - openedAt >= Self.keptMilliseconds
+        guard idleMilliseconds < Self.holdMilliseconds else { return true }
+        let hasHadTurn = idleMilliseconds > 0 || System.elapsedMilliseconds - openedAt >= Self.holdMilliseconds
         return hasHadTurn && DirectoryLock.hasWaiters(path.store)
     }
 

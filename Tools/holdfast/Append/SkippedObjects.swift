@@ -12,7 +12,7 @@ struct SkippedObjects {
     /// The last skipped line and its reason, and the run of lines with that reason that has not been reported yet.
     private var reason = ""
     private var last: UInt64 = 0
-    private var untold: ClosedRange<UInt64>?
+    private var unreported: ClosedRange<UInt64>?
 
     /// Saves the texts to the file at `path`, if given; throws if the file is not empty.
     init(savingTo path: String?) throws {
@@ -46,9 +46,9 @@ struct SkippedObjects {
         count += 1
         let line = object.line + fault.line
         if object.isAlone, fault.reason == reason, line == last + 1 {
-            untold = (untold?.lowerBound ?? line)...line
+            unreported = (unreported?.lowerBound ?? line)...line
         } else {
-            tell()
+            report()
             let lines = object.text.count { $0 == UInt8(ascii: "\n") }
             let extent = lines > 0 ? " Skipped lines \(object.line) to \(object.line + UInt64(lines))." : ""
             errorOutput("holdfast: \(object.place(line: fault.line).name) is skipped: \(fault.reason).\(extent)")
@@ -56,9 +56,9 @@ struct SkippedObjects {
         (reason, last) = (object.isAlone ? fault.reason : "", line)
     }
 
-    mutating func tell() {
-        guard let lines = untold else { return }
-        untold = nil
+    mutating func report() {
+        guard let lines = unreported else { return }
+        unreported = nil
         let those =
             lines.count == 1 ? "Line \(lines.lowerBound) is" : "Lines \(lines.lowerBound) to \(lines.upperBound) are"
         errorOutput("holdfast: \(those) skipped for the same reason.")
@@ -66,8 +66,8 @@ struct SkippedObjects {
 
     /// Reports how many lines were skipped, and syncs the `--rejected` file.
     mutating func end() throws {
-        tell()
-        try Self.saving { _ = try rejected?.syncWhereDisk() }
+        report()
+        try Self.saving { _ = try rejected?.syncIfSupported() }
         guard count > 0 else { return }
         errorOutput("holdfast: \(counted(count, "malformed line was", "malformed lines were")) skipped.")
     }
@@ -75,7 +75,7 @@ struct SkippedObjects {
 
 extension File {
     /// Syncs the file; returns false if it does not support fsync, as with a pipe, a terminal or a device.
-    func syncWhereDisk() throws(SystemError) -> Bool {
+    func syncIfSupported() throws(SystemError) -> Bool {
         do throws(SystemError) {
             try sync()
             return true

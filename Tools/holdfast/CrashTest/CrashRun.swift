@@ -30,8 +30,8 @@ struct CrashRun {
     private var random: SplitMix64
     private var verifier: CrashVerifier?
     private var finished = ConservationTally(issued: 0)
-    private let isTold = File.standardError.isTerminal
-    private var toldAt: Int64 = 0
+    private let showsProgress = File.standardError.isTerminal
+    private var reportedAt: Int64 = 0
 
     private(set) var made: [Place] = []
     private(set) var rounds: UInt64 = 0
@@ -65,11 +65,11 @@ struct CrashRun {
 
     /// Runs rounds until the end is reached, a signal arrives, or a store violates a guarantee.
     mutating func run(_ isInterrupted: () -> Bool) throws {
-        defer { if toldAt > 0 { drawProgress("") } }
+        defer { if reportedAt > 0 { drawProgress("") } }
         while violations.isEmpty, !isInterrupted(), !isOver {
             if rounds.isMultiple(of: Self.roundsPerStore) { try begin() }
             try round()
-            tell()
+            report()
         }
         if violations.isEmpty { try finishStore() }
     }
@@ -172,9 +172,9 @@ struct CrashRun {
 
     // MARK: Progress
 
-    private mutating func tell() {
-        guard isTold, milliseconds - toldAt > 200 else { return }
-        toldAt = milliseconds
+    private mutating func report() {
+        guard showsProgress, milliseconds - reportedAt > 200 else { return }
+        reportedAt = milliseconds
         var text = "round \(rounds), \(kills) kills, \(tally.acknowledged) writes acknowledged"
         var left: [Int64] = []
         if let most = end.milliseconds { left.append(most - milliseconds) }
@@ -194,9 +194,9 @@ extension CrashRun {
 
     /// The first line of a process's output, if a full disk ended the process; nil for other causes.
     private static func fullDisk(_ said: String, _ directory: String) -> String? {
-        let isSaid = ["disk is full", "No space left", "quota exceeded"].contains { said.contains($0) }
+        let isReported = ["disk is full", "No space left", "quota exceeded"].contains { said.contains($0) }
         let free = (try? FileSystem.freeBytes(at: directory)) ?? .max
-        guard isSaid || free < 1 << 20 else { return nil }
+        guard isReported || free < 1 << 20 else { return nil }
         let line = (said.split(separator: "\n").first ?? "a worker process failed").trimmingPrefix("holdfast: ")
         return printable(String(line.hasSuffix(".") ? line.dropLast() : line))
     }

@@ -89,7 +89,7 @@ struct CrashTest: AsyncParsableCommand {
             )
         }
         if run.violations.isEmpty, !keep { remove(run, isNew) }
-        try tell(run, chosen)
+        try report(run, chosen)
         guard let signal = interruption.signal else { return }
         throw Interrupted(by: signal, "the result covers only \(counted(run.rounds, "round")). Run the test again.")
     }
@@ -102,9 +102,9 @@ struct CrashTest: AsyncParsableCommand {
             return true
         }
         // A new file system has this directory in its root.
-        let ownOfDisk = "lost+found"
+        let lostAndFound = "lost+found"
         let names = try FileSystem.names(in: directory).filter {
-            $0 != ownOfDisk || !FileSystem.isDirectory("\(directory)/\($0)")
+            $0 != lostAndFound || !FileSystem.isDirectory("\(directory)/\($0)")
         }
         guard !names.isEmpty else { return false }
         guard names.allSatisfy({ CrashRun.Place("\(directory)/\($0)").isMade }) else {
@@ -135,7 +135,7 @@ struct CrashTest: AsyncParsableCommand {
         if isNew { try? FileSystem.removeDirectory(directory) }
     }
 
-    private func tell(_ run: CrashRun, _ seed: UInt64) throws {
+    private func report(_ run: CrashRun, _ seed: UInt64) throws {
         let isGood = run.violations.isEmpty
         let format = format.forObject
         if !isGood, format == .table {

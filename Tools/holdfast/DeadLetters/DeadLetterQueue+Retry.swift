@@ -62,7 +62,7 @@ extension DeadLetterQueue {
                 switch outcome {
                 case .refused(let refusal): throw failure(refusal, selection)
                 case .done(let retried, let dropped):
-                    try await warnOfDelivered(store, first: found.subtracting(dropped).min(), dead, head: head)
+                    try await warnAboutDeliveredWrites(store, first: found.subtracting(dropped).min(), dead, head: head)
                     return (retried, dropped.count, try await store.statistics(of: region).dead)
                 }
             }
@@ -110,7 +110,7 @@ extension DeadLetterQueue {
         ///
         /// `first`: The position of the first retried letter.
         /// `dead`, `head`: The positions of all dead letters and of the queue's head, before the retry.
-        private func warnOfDelivered(_ store: StoreAccess, first: UInt64?, _ dead: Set<UInt64>, head: UInt64)
+        private func warnAboutDeliveredWrites(_ store: StoreAccess, first: UInt64?, _ dead: Set<UInt64>, head: UInt64)
             async throws
         {
             guard !force, let first, HoldfastTool.takesText,

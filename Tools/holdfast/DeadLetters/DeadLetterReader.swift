@@ -3,7 +3,7 @@ import StoreTools
 
 extension StoreReader {
     /// The maximum number of dead letters that one transaction reads.
-    private static let lookEntries = 1024
+    private static let pageEntriesMax = 1024
 
     /// Calls `body` with each selected dead letter of a region, in the order of the positions, until it returns false.
     ///
@@ -15,13 +15,13 @@ extension StoreReader {
     ) throws {
         var (next, done): (UInt64?, UInt64) = (selection.range(from: 0, through: .max)?.lowerBound, 0)
         while let position = next {
-            let look = try deadLetters(region, from: position)
-            for letter in look.letters where selection.matches(letter.position, letter.enqueuedAt, letter.write) {
+            let page = try deadLetters(region, from: position)
+            for letter in page.letters where selection.matches(letter.position, letter.enqueuedAt, letter.write) {
                 guard try body(letter) else { return }
             }
-            done += UInt64(look.letters.count)
+            done += UInt64(page.letters.count)
             StoreProgress.note(.read, done)
-            next = look.next
+            next = page.next
         }
     }
 
@@ -34,7 +34,7 @@ extension StoreReader {
             var bytes = 0
             var next: UInt64?
             try view.deadLetters(of: region, from: start) { (letter) throws(HoldfastError) in
-                guard letters.count < Self.lookEntries, bytes < view.readBytes else {
+                guard letters.count < Self.pageEntriesMax, bytes < view.readBytes else {
                     next = letter.position
                     return false
                 }

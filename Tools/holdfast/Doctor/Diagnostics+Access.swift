@@ -11,7 +11,7 @@ private struct StoreFile {
     let mode: Int
 
     /// Whether the owner's group can read and write it.
-    var isForGroup: Bool { mode & 0o060 == 0o060 }
+    var isGroupAccessible: Bool { mode & 0o060 == 0o060 }
 
     /// Reads the attributes; nil if the file does not exist or is a symbolic link.
     init?(_ path: String, _ name: String = "") {
@@ -48,7 +48,7 @@ extension Diagnostics {
             return note(.fail, "permissions", message, "Run as a user who has access to it.", .notPermitted)
         }
         let owner = "user \(directory.owner)"
-        let users = files.contains(where: \.isForGroup) ? "\(owner) and group \(directory.group)" : owner
+        let users = files.contains(where: \.isGroupAccessible) ? "\(owner) and group \(directory.group)" : owner
         let open = files.filter { $0.mode & 0o007 != 0 }.map { "'\($0.path)' has mode \(String($0.mode, radix: 8))" }
         guard !open.isEmpty else { return note(.ok, "permissions", "Only \(users) can use it.") }
         note(
@@ -65,7 +65,7 @@ extension Diagnostics {
         let files = files
         guard let data = files.first(where: { $0.name == "data.mdb" }) else { return }
         let foreign = files.filter { file in
-            let hasGroup = data.isForGroup && file.isForGroup && file.group == data.group
+            let hasGroup = data.isGroupAccessible && file.isGroupAccessible && file.group == data.group
             return file.owner == 0 && data.owner != 0 && !hasGroup
         }
         guard !foreign.isEmpty else { return }

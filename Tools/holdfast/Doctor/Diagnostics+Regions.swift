@@ -20,7 +20,7 @@ extension Diagnostics {
                 explainStall(queue, state, errors[queue.region])
             }
             if problems.contains(.nearLimit) { explainLimit(queue, state) }
-            if queue.region == longest?.region, queue.storedBytes > 0 { adviseRoom(queue, state) }
+            if queue.region == longest?.region, queue.storedBytes > 0 { adviseFreeingSpace(queue, state) }
             if problems.contains(.silent) || problems.contains(.awaitsReadmission) { explainRole(status, queue, state) }
             guard results.count == before else { continue }
             let queued = counted(queue.entries, "entry", "entries")
@@ -35,8 +35,8 @@ extension Diagnostics {
     /// Returns advice on how to run a command, which depends on which process has the store open.
     ///
     /// `verb`: The subcommand, which precedes the store's path. `rest`: The arguments that follow the path.
-    private func advice(_ verb: String, _ rest: String, _ state: StoreState) -> String {
-        let command = "holdfast \(verb) \(shellQuoted(store)) \(rest)"
+    private func advice(_ subcommand: String, _ rest: String, _ state: StoreState) -> String {
+        let command = "holdfast \(subcommand) \(shellQuoted(store)) \(rest)"
         let place = StoreLocation(store)
         if place.isRemote || holder != nil && FileSystem.isSocket(place.socket + "/" + DataFile.socketName) {
             return "Run: \(command)"
@@ -109,7 +109,7 @@ extension Diagnostics {
     }
 
     /// Advises how to free space on a full disk by dropping half of the largest queue.
-    private mutating func adviseRoom(_ queue: QueueStatistics, _ state: StoreState) {
+    private mutating func adviseFreeingSpace(_ queue: QueueStatistics, _ state: StoreState) {
         let change = "\(queue.region) --bytes \(queue.storedBytes / 2) --overflow dropOldest"
         warn(
             queue,

@@ -28,7 +28,7 @@ final class QueueReader {
     let beyond: UInt64?
 
     /// The initial number of positions that one step of a backward scan covers.
-    private static let keysInLook: UInt64 = 4096
+    private static let initialScanWidth: UInt64 = 4096
 
     /// `beyond`: The first block at or after the end of the queue, from the transaction that read `row`.
     init(_ reader: StoreReader, _ region: RegionID, _ row: RegionRow, beyond: UInt64?) {
@@ -64,17 +64,17 @@ final class QueueReader {
         while key <= range.upperBound {
             var found = try readBlocks(from: key, through: range.upperBound).blocks
             // Positions below this one were read already; a merged block can contain them again.
-            var told: UInt64 = 0
+            var visited: UInt64 = 0
             if let next, key > range.lowerBound, found.first.map({ $0.position > next }) ?? true,
                 let merged = try block(with: next)
             {
                 found.insert(merged, at: 0)
-                told = next
+                visited = next
             }
             guard let last = found.last else { break }
             for (position, stored) in found {
                 if let next, position > next, try !body(.gap(next...(position - 1))) { return }
-                let block = read(position, stored, from: told)
+                let block = read(position, stored, from: visited)
                 if case .entries(let entries) = block {
                     next = max(next ?? position, entries.isEmpty ? position : entries.lastPosition + 1)
                 } else {
@@ -91,22 +91,22 @@ final class QueueReader {
     /// Like ``forward(_:_:)``, but from the last block to the first.
     func backward(_ range: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws {
         let lowest = Self.earliestKey(of: range.lowerBound)
-        var (end, width) = (range.upperBound, Self.keysInLook)
+        var (end, width) = (range.upperBound, Self.initialScanWidth)
         // The positions from here on have been passed to `body`.
-        var told = range.upperBound + 1
+        var visited = range.upperBound + 1
         while true {
             let start = end - lowest >= width ? end - width + 1 : lowest
             let positions = try keys(from: start, through: end)
             var left = positions[...]
             while !left.isEmpty {
                 for (position, stored) in try takeLast(of: &left).reversed() {
-                    let block = read(position, stored, before: told)
+                    let block = read(position, stored, before: visited)
                     if case .entries(let entries) = block {
                         let behind = max(range.lowerBound, (entries.isEmpty ? position : entries.lastPosition) + 1)
-                        if behind < told, try !body(.gap(behind...(told - 1))) { return }
+                        if behind < visited, try !body(.gap(behind...(visited - 1))) { return }
                     }
                     // The end of a damaged block is unknown.
-                    told = min(told, max(range.lowerBound, position))
+                    visited = min(visited, max(range.lowerBound, position))
                     guard try body(block) else { return }
                 }
             }
@@ -115,7 +115,7 @@ final class QueueReader {
             // Double the step where no block was found, because a lost range can be long.
             if positions.isEmpty { width = width.multipliedReportingOverflow(by: 2).overflow ? width : width * 2 }
         }
-        if told > range.lowerBound { _ = try body(.gap(range.lowerBound...(told - 1))) }
+        if visited > range.lowerBound { _ = try body(.gap(range.lowerBound...(visited - 1))) }
     }
 
     /// Removes positions from the end of `positions`, and reads their blocks.

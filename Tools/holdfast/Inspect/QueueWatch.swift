@@ -18,7 +18,7 @@ struct QueueWatch {
         var note: String?
         var failure: HoldfastError?
         /// Whether the last poll produced a new message to print.
-        var hasNews = false
+        var hasNewMessage = false
     }
 
     /// Polls until the user quits, or `count` is reached.
@@ -40,22 +40,22 @@ struct QueueWatch {
         do throws(HoldfastError) {
             // Open the store each time, so that the numbers are current after a compaction or a restore, too.
             let place = StoreLocation(store)
-            var look = try QueuesSnapshot(at: place.store, of: regions)
-            look.errors = place.sendErrors()
-            state.hasNews = state.failure != nil
+            var snapshot = try QueuesSnapshot(at: place.store, of: regions)
+            snapshot.errors = place.sendErrors()
+            state.hasNewMessage = state.failure != nil
             if state.failure != nil { state.note = nil }
             state.failure = nil
-            if let before = state.sight?.look, before.store != look.store {
-                state.note = "As of \(timeText(look.time)), this path holds a different store: \(look.store)"
-                state.hasNews = true
+            if let before = state.sight?.snapshot, before.store != snapshot.store {
+                state.note = "As of \(timeText(snapshot.time)), this path holds a different store: \(snapshot.store)"
+                state.hasNewMessage = true
             }
-            if let damage = look.damage(store)?.message, state.note != damage {
+            if let damage = snapshot.damage(store)?.message, state.note != damage {
                 state.note = damage
-                state.hasNews = true
+                state.hasNewMessage = true
             }
-            state.sight = QueuesSample(look, after: state.sight?.look)
+            state.sight = QueuesSample(snapshot, after: state.sight?.snapshot)
         } catch {
-            state.hasNews = state.failure?.code != error.code
+            state.hasNewMessage = state.failure?.code != error.code
             state.failure = error
             state.note = "Not up to date: \(error.message)"
         }
@@ -68,9 +68,11 @@ struct QueueWatch {
         while true {
             if looks > 0 { poll(&state) }
             looks += 1
-            if state.hasNews { errorOutput("holdfast: \(printable(state.note ?? "The store can be read again."))") }
+            if state.hasNewMessage {
+                errorOutput("holdfast: \(printable(state.note ?? "The store can be read again."))")
+            }
             if state.failure == nil, let sight = state.sight {
-                try Output().print(sight.look.queues.map { line($0, sight) })
+                try Output().print(sight.snapshot.queues.map { line($0, sight) })
             }
             if let count, looks >= count { return }
             due = next(due)
@@ -79,7 +81,7 @@ struct QueueWatch {
     }
 
     private func line(_ queue: QueueStatistics, _ sight: QueuesSample) -> String {
-        let (now, rate) = (sight.look.time, sight.rates[queue.region])
+        let (now, rate) = (sight.snapshot.time, sight.rates[queue.region])
         let outlook = rate?.outlook(queue.entries)
         guard !isJSON else {
             var seconds: Double?
@@ -88,11 +90,11 @@ struct QueueWatch {
             fields += [
                 Field(json: "inPerSecond", rate?.incoming), Field(json: "outPerSecond", rate?.outgoing),
                 Field(json: "secondsToDrained", seconds),
-                Field(json: "lastError", sight.look.errors[queue.region]).unlessNull,
+                Field(json: "lastError", sight.snapshot.errors[queue.region]).unlessNull,
             ]
             return JSON.object(fields.members).line
         }
-        let damage = sight.look.beyond[queue.region] == nil ? [] : ["damaged"]
+        let damage = sight.snapshot.beyond[queue.region] == nil ? [] : ["damaged"]
         let marks = (damage + queue.marks(now: now)).map { $0.split(separator: " ").joined(separator: "-") }
         var words = [
             timeText(now), queue.region.rawValue, "entries=\(queue.entries)", "storedBytes=\(queue.storedBytes)",
@@ -102,7 +104,7 @@ struct QueueWatch {
         ]
         if let use = queue.limitUse(at: now) { words.append("use=\(percentText(use))") }
         words.append("flags=\(marks.isEmpty ? "-" : marks.joined(separator: ","))")
-        if let error = sight.look.errors[queue.region] { words.append("error=\(printable(error.json.line))") }
+        if let error = sight.snapshot.errors[queue.region] { words.append("error=\(printable(error.json.line))") }
         return words.joined(separator: " ")
     }
 
@@ -167,25 +169,27 @@ struct QueueWatch {
     /// Prints the last sample as a table of at most `rows` lines, with one line left for a hint.
     private func table(_ state: State, rows: Int, to output: Output) throws {
         guard let sight = state.sight else { return }
-        let look = sight.look
-        let primary = look.actingPrimary.map { "\($0) is primary" } ?? "no primary"
-        let title = "\(printable(store))  \(primary), epoch \(look.epoch)  \(timeText(look.time))"
+        let snapshot = sight.snapshot
+        let primary = snapshot.actingPrimary.map { "\($0) is primary" } ?? "no primary"
+        let title = "\(printable(store))  \(primary), epoch \(snapshot.epoch)  \(timeText(snapshot.time))"
         try output.line(style.bold(title))
         // Reserve lines for the title, the column headers, the notes and the hint.
-        let errors = look.errors.sorted { $0.key < $1.key }.prefix(max(1, rows / 4))
-        let shown = look.first(rows - 5 - errors.count)
+        let errors = snapshot.errors.sorted { $0.key < $1.key }.prefix(max(1, rows / 4))
+        let shown = snapshot.first(rows - 5 - errors.count)
         var notes = (state.note.map { [$0] } ?? []) + errors.map { "\($0.key): the last send failed: \($0.value)" }
-        if shown.count < look.queues.count { notes.insert("... and \(look.queues.count - shown.count) more", at: 0) }
+        if shown.count < snapshot.queues.count {
+            notes.insert("... and \(snapshot.queues.count - shown.count) more", at: 0)
+        }
         let printer = ListPrinter(.table, to: output, style: style)
         for queue in shown { try printer.row(fields(queue, sight)) }
         try printer.end(empty: "The deployment has no region.", notes: notes)
     }
 
     private func fields(_ queue: QueueStatistics, _ sight: QueuesSample) -> [Field] {
-        let (look, rate) = (sight.look, sight.rates[queue.region])
-        let use = queue.limitUse(at: look.time)
-        let hasLimits = look.queues.contains { $0.limitUse(at: look.time) != nil }
-        let oldest = queue.oldestMilliseconds(now: look.time)
+        let (snapshot, rate) = (sight.snapshot, sight.rates[queue.region])
+        let use = queue.limitUse(at: snapshot.time)
+        let hasLimits = snapshot.queues.contains { $0.limitUse(at: snapshot.time) != nil }
+        let oldest = queue.oldestMilliseconds(now: snapshot.time)
         return [
             Field("region", queue.region), Field("entries", queue.entries),
             Field(text: "stored", bytesText(queue.storedBytes), isNumber: true),
@@ -194,7 +198,7 @@ struct QueueWatch {
             Field(text: "oldest", oldest.map { shortDuration(Double($0)) } ?? "-", isNumber: true),
             Field(text: "left", rate?.outlook(queue.entries).text ?? "-", isNumber: true),
             Field(text: "use", use.map(percentText) ?? "-", isNumber: true).inTable(if: hasLimits),
-            Field(flags: look.marks(queue)),
+            Field(flags: snapshot.marks(queue)),
         ]
     }
 

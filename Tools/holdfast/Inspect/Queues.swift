@@ -76,13 +76,15 @@ struct Queues: ParsableCommand {
                 style: Style(color)
             ).run()
         }
-        let look = try QueuesSnapshot(at: argument.store, of: regions)
-        let hasLimits = look.queues.contains { $0.limitUse(at: look.time) != nil }
+        let snapshot = try QueuesSnapshot(at: argument.store, of: regions)
+        let hasLimits = snapshot.queues.contains { $0.limitUse(at: snapshot.time) != nil }
         let printer = ListPrinter(format.forList, style: Style(color))
-        for queue in look.queues {
-            try printer.row(queue.fields(now: look.time, isWide: wide || format.format == .csv, hasLimits: hasLimits))
+        for queue in snapshot.queues {
+            try printer.row(
+                queue.fields(now: snapshot.time, isWide: wide || format.format == .csv, hasLimits: hasLimits)
+            )
         }
-        try printer.end(empty: "The deployment has no region.", notes: look.queues.compactMap(\.pauseText))
-        if let failure = look.damage(argument.store) { throw failure }
+        try printer.end(empty: "The deployment has no region.", notes: snapshot.queues.compactMap(\.pauseText))
+        if let failure = snapshot.damage(argument.store) { throw failure }
     }
 }

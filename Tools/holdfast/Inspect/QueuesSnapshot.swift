@@ -42,7 +42,7 @@ extension QueuesSnapshot {
         self = try StoreLocation(path).openReader().withSnapshot { (view) throws(HoldfastError) in
             let state = try StoreState(view)
             try regions.check(state.queues.map(\.region), path)
-            var look = QueuesSnapshot(
+            var snapshot = QueuesSnapshot(
                 store: state.superblock.store,
                 epoch: state.machine.epoch,
                 actingPrimary: state.machine.actingPrimary,
@@ -51,13 +51,13 @@ extension QueuesSnapshot {
                 queues: state.queues.filter { regions.contains($0.region) }
             )
             for status in state.machine.regions where status.state != .healthy {
-                look.states[status.region] = status.state
+                snapshot.states[status.region] = status.state
             }
             for (region, row) in try view.regionRows() {
-                look.beyond[region] = try view.blockBeyond(row)
+                snapshot.beyond[region] = try view.blockBeyond(row)
                 try view.verifyDeadLetters(region, row)
             }
-            return look
+            return snapshot
         }
     }
 
@@ -117,19 +117,19 @@ enum QueueForecast: Sendable, Hashable {
 
 /// A snapshot of the queues, with the rates since the previous one.
 struct QueuesSample: Sendable {
-    var look: QueuesSnapshot
+    var snapshot: QueuesSnapshot
     /// The rates by region.
     ///
     /// A region has none if the previous snapshot did not include it.
     var rates: [RegionID: QueueRate] = [:]
 
-    init(_ look: QueuesSnapshot, after before: QueuesSnapshot? = nil) {
-        self.look = look
-        guard let before, before.store == look.store, look.nanoseconds > before.nanoseconds else { return }
+    init(_ snapshot: QueuesSnapshot, after before: QueuesSnapshot? = nil) {
+        self.snapshot = snapshot
+        guard let before, before.store == snapshot.store, snapshot.nanoseconds > before.nanoseconds else { return }
         let earlier = Dictionary(before.queues.map { ($0.region, $0) }) { first, _ in first }
-        for queue in look.queues {
+        for queue in snapshot.queues {
             guard let old = earlier[queue.region] else { continue }
-            rates[queue.region] = QueueRate(old, queue, nanoseconds: look.nanoseconds - before.nanoseconds)
+            rates[queue.region] = QueueRate(old, queue, nanoseconds: snapshot.nanoseconds - before.nanoseconds)
         }
     }
 }

@@ -48,19 +48,20 @@ struct Check: ParsableCommand {
     }
 
     /// The maximum number of findings of one kind in a table, since a truncated file has one per missing page.
-    private static let ofKindMax = 5
+    private static let findingsPerKindMax = 5
 
     /// The first findings of each kind, followed by the number of the others.
     private static func firstOfEach(_ findings: [StoreCheck.Finding]) -> [StoreCheck.Finding] {
         let kinds = Dictionary(grouping: findings.indices) { "\(findings[$0].code) \(findings[$0].table)" }.values
         let shown = kinds.flatMap { kind -> [(Int, StoreCheck.Finding)] in
-            guard kind.count > ofKindMax else { return kind.map { ($0, findings[$0]) } }
-            var last = findings[kind[ofKindMax]]
-            let pages = kind.dropFirst(ofKindMax).compactMap { findings[$0].page }
+            guard kind.count > findingsPerKindMax else { return kind.map { ($0, findings[$0]) } }
+            var last = findings[kind[findingsPerKindMax]]
+            let pages = kind.dropFirst(findingsPerKindMax).compactMap { findings[$0].page }
             let range = pages.min().map { " (pages \($0) to \(pages.max() ?? $0))" } ?? ""
-            last.message = "\(kind.count - ofKindMax) more findings of this kind\(range); --format json lists all."
+            last.message =
+                "\(kind.count - findingsPerKindMax) more findings of this kind\(range); --format json lists all."
             (last.first, last.last) = (nil, nil)
-            return kind.prefix(ofKindMax).map { ($0, findings[$0]) } + [(kind[ofKindMax], last)]
+            return kind.prefix(findingsPerKindMax).map { ($0, findings[$0]) } + [(kind[findingsPerKindMax], last)]
         }
         return shown.sorted { $0.0 < $1.0 }.map(\.1)
     }

@@ -115,12 +115,12 @@ extension Region {
             for (region, _) in drops.sorted(by: { $0.value.entries > $1.value.entries }) {
                 try await store.execute(.dropExcess(region))
             }
-            tellUnlimited(wanted, total)
+            warnIfUnlimited(wanted, total)
             return true
         }
 
         /// Warns that 'dropOldest' has no effect on a queue without limits.
-        private func tellUnlimited(_ wanted: [RegionID: QueueLimits], _ total: TotalLimits) {
+        private func warnIfUnlimited(_ wanted: [RegionID: QueueLimits], _ total: TotalLimits) {
             guard overflow?.policy == .dropOldest, total == .unlimited, HoldfastTool.takesText else { return }
             for (region, limits) in wanted {
                 guard limits.entriesMax == nil, limits.bytesMax == nil, limits.ageMaxMilliseconds == nil else {

@@ -77,7 +77,7 @@ struct Drain: AsyncParsableCommand {
                     bytesMax: Self.stepBytes,
                     interrupts: true
                 )
-                lost = try await tellLost(store, since: lost)
+                lost = try await reportLostEntries(store, since: lost)
                 guard !step.entries.isEmpty else { break }
                 try await take(&step, store, printer, output, signals)
                 left -= UInt64(step.entries.count)
@@ -144,7 +144,7 @@ struct Drain: AsyncParsableCommand {
     }
 
     /// Reports entries found damaged or missing since the count was `known`; returns the current count.
-    private func tellLost(_ store: StoreAccess, since known: UInt64) async throws -> UInt64 {
+    private func reportLostEntries(_ store: StoreAccess, since known: UInt64) async throws -> UInt64 {
         let lost = try await store.statistics(of: region).lost
         if lost > known {
             errorOutput(
@@ -158,7 +158,7 @@ struct Drain: AsyncParsableCommand {
     /// Extends the error with a report of which entries have been removed and which are still queued.
     ///
     /// `isKnown`: Whether it is certain that the entries of the failed step are still queued.
-    private func telling(_ error: any Error, _ account: DrainAccount, isKnown: Bool = true) -> any Error {
+    private func telling(_ error: any Error, _ account: DrainProgress, isKnown: Bool = true) -> any Error {
         switch error {
         case var failure as Failure:
             failure.message += " Region \(region): \(account.sentence)"
@@ -187,7 +187,7 @@ extension HoldfastError {
 }
 
 /// The progress of a drain, which is reported if it fails or is interrupted.
-struct DrainAccount: Sendable {
+struct DrainProgress: Sendable {
     /// The number of entries that were printed and removed from the queue.
     var entries: UInt64 = 0
     /// The position of the last removed entry.

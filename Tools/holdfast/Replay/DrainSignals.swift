@@ -15,7 +15,7 @@ final class DrainSignals: Sendable {
         var hasPrinted = false
         /// Whether a removal from the queue is in progress.
         var isTaking = false
-        var account = DrainAccount()
+        var account = DrainProgress()
     }
 
     private let region: RegionID
@@ -45,7 +45,7 @@ final class DrainSignals: Sendable {
     var hasCome: Bool { state.withLock { $0.first != nil } }
 
     /// The entries that have left the queue so far, and those that have not.
-    var account: DrainAccount { state.withLock { $0.account } }
+    var account: DrainProgress { state.withLock { $0.account } }
 
     func begin(queued: UInt64) { state.withLock { $0.account.queued = queued } }
 

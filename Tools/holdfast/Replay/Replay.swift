@@ -136,7 +136,7 @@ struct Replay: AsyncParsableCommand {
                 members
             )
         }
-        try tell(end, summary)
+        try report(end, summary)
     }
 
     private func send(_ turns: TransientStore, _ signals: Signals) async throws -> (ReplayRun.End, ReplaySummary) {
@@ -151,7 +151,7 @@ struct Replay: AsyncParsableCommand {
     }
 
     /// Reports the outcome; throws if the replay has failed.
-    private func tell(_ end: ReplayRun.End, _ summary: ReplaySummary) throws {
+    private func report(_ end: ReplayRun.End, _ summary: ReplaySummary) throws {
         let store = shellQuoted(argument.store)
         var failure = failure(of: end, left: summary.left)
         if summary.lost > 0 {

@@ -43,11 +43,11 @@ final class ReplayReceiver: Sendable {
         /// Why sending has stopped, if the region has moved to another address.
         var misdirected: String?
         /// Whether the warning about a command that does not read its input was printed.
-        var hasToldOfUnread = false
+        var hasWarnedOfUnreadInput = false
         /// The number of failed sends in total, and since the last success.
         var failures: UInt64 = 0
         var failuresInRow: UInt64 = 0
-        var toldNanoseconds: UInt64 = 0
+        var lastReportNanoseconds: UInt64 = 0
 
         /// Counts a failure, and returns whether to report it.
         ///
@@ -59,11 +59,11 @@ final class ReplayReceiver: Sendable {
             failuresInRow += 1
             let now = System.monotonicNanoseconds
             let minute: UInt64 = 60_000_000_000
-            let isTold =
+            let isReported =
                 failures & (failures - 1) == 0
-                || failuresInRow & (failuresInRow - 1) == 0 && now - toldNanoseconds >= minute
-            if isTold { toldNanoseconds = now }
-            return isTold
+                || failuresInRow & (failuresInRow - 1) == 0 && now - lastReportNanoseconds >= minute
+            if isReported { lastReportNanoseconds = now }
+            return isReported
         }
     }
 
@@ -125,7 +125,7 @@ final class ReplayReceiver: Sendable {
         do {
             try await send()
         } catch let declined as BatchDeclined {
-            if isVerbose { tell(batch, "declined", milliseconds(), declined.description) }
+            if isVerbose { report(batch, "declined", milliseconds(), declined.description) }
             throw declined
         } catch let cancelled as CancellationError where isPipelined {
             throw cancelled
@@ -141,7 +141,7 @@ final class ReplayReceiver: Sendable {
             state.failuresInRow = 0
             state.progress?.noteStep(state.entries, done: Int64(clamping: state.entries))
         }
-        if isVerbose { tell(batch, "received", milliseconds()) }
+        if isVerbose { report(batch, "received", milliseconds()) }
     }
 
     /// Counts and reports a failure; returns the error for the replay service.
@@ -151,7 +151,7 @@ final class ReplayReceiver: Sendable {
             state.withLock { $0.isOutputClosed = true }
             return RegionUnavailable(Self.closedText)
         }
-        let (isTold, number, failed) = state.withLock { state in
+        let (isReported, number, failed) = state.withLock { state in
             let (outcome, reason) =
                 switch error {
                 case let unavailable as RegionUnavailable: ("unavailable", unavailable.description)
@@ -164,7 +164,7 @@ final class ReplayReceiver: Sendable {
             state.tally.lastFailure = failed
             return (state.countFailure(), state.failures, failed)
         }
-        if isVerbose || isTold { tell(batch, failed.outcome, milliseconds, failed.reason, failure: number) }
+        if isVerbose || isReported { report(batch, failed.outcome, milliseconds, failed.reason, failure: number) }
         return error
     }
 
@@ -252,14 +252,14 @@ final class ReplayReceiver: Sendable {
     /// warning.
     private func checkRead(_ read: Int, _ input: [UInt8]) throws {
         guard read > 0 else {
-            let hasTold = state.withLock { state in
-                defer { state.hasToldOfUnread = true }
-                return state.hasToldOfUnread
+            let hasReported = state.withLock { state in
+                defer { state.hasWarnedOfUnreadInput = true }
+                return state.hasWarnedOfUnreadInput
             }
             let text =
                 "The command ended with exit 0 without reading its standard input, and its entries count as received. "
                 + "That is correct only if the command opens /dev/stdin itself."
-            if !hasTold { tell([("warning", text.json)], "\(region): \(text)") }
+            if !hasReported { report([("warning", text.json)], "\(region): \(text)") }
             return
         }
         guard read < input.count else { return }
@@ -283,12 +283,12 @@ final class ReplayReceiver: Sendable {
     // MARK: Reporting
 
     /// Prints a report on standard error, as a JSON object or as text.
-    private func tell(_ members: [(String, JSON)], _ text: String) {
+    private func report(_ members: [(String, JSON)], _ text: String) {
         endProgress()
         errorOutput(asJSON ? JSON.object([("region", region.json)] + members).line : "holdfast: \(text)")
     }
 
-    private func tell(
+    private func report(
         _ batch: ReplayBatch,
         _ outcome: String,
         _ milliseconds: UInt64,
@@ -302,14 +302,14 @@ final class ReplayReceiver: Sendable {
         let why = reason.map { ": \(printable($0))" } ?? ""
         let attempt = batch.attempt > 1 ? ", attempt \(batch.attempt)" : ""
         let count = isVerbose || failure == 0 ? "" : " (failure \(failure); --verbose prints each)"
-        tell(
+        report(
             members + (reason.map { [("reason", $0.json)] } ?? []),
             "\(region) \(batch.first)-\(batch.through)\(attempt): \(outcome) after \(milliseconds) ms\(why)\(count)"
         )
     }
 
     /// Reports that sending is paused.
-    func tell(_ pause: ReplayRun.Pause) {
+    func report(_ pause: ReplayRun.Pause) {
         let why = pause.reason.isEmpty ? "" : ": \(printable(pause.reason))"
         let then =
             pause.until.map { "It resumes at \($0.text)." }
@@ -318,14 +318,14 @@ final class ReplayReceiver: Sendable {
             Field(json: "paused", true), Field(json: "pauseReason", pause.reason).inJSON(if: !pause.reason.isEmpty),
             Field(json: "pausedUntilMs", pause.until).unlessNull,
         ]
-        tell(fields.members, "\(region) is paused\(why). \(then)")
+        report(fields.members, "\(region) is paused\(why). \(then)")
     }
 
     /// Reports an error of the store, after which the replay tries again.
-    func tell(_ error: HoldfastError) {
+    func report(_ error: HoldfastError) {
         let message = Failure(error.at(turns.path)).message
         let text = "Replay to \(region) waits for the store and will retry: \(printable(message))"
-        tell([("storeError", message.json)], text)
+        report([("storeError", message.json)], text)
     }
 }
 

@@ -39,11 +39,11 @@ final class ReplayRun: Sendable {
     /// Docker kills a container ten seconds after SIGTERM.
     static let graceMilliseconds: Int64 = 5000
     /// The interval at which the queue is polled, in milliseconds.
-    private static let lookEveryMilliseconds: Int64 = 250
+    private static let pollIntervalMilliseconds: Int64 = 250
     /// The minimum time between two polls; without it, every delivered batch would trigger one.
     private static let restMilliseconds: Int64 = 20
     /// With `--once`, how long an error of the store may last before the replay ends.
-    private static let storeTroubleNanoseconds: UInt64 = 1_000_000_000
+    private static let storeErrorGraceNanoseconds: UInt64 = 1_000_000_000
 
     init(_ turns: TransientStore, _ receiver: ReplayReceiver, once: Bool, giveUpAfterMilliseconds: UInt64?) {
         self.turns = turns
@@ -128,7 +128,7 @@ final class ReplayRun: Sendable {
             if let error = lasting(&trouble) { return .stop(.storeFailed(error)) }
             let pause = Pause(queue, now: turns.now)
             if once, let pause { return .stop(.paused(pause.reason)) }
-            if let pause, pause != told { receiver.tell(pause) }
+            if let pause, pause != told { receiver.report(pause) }
             told = pause
             let now = System.monotonicNanoseconds
             if queue.entries == 0 || pause != nil || queue.headPosition != head {
@@ -141,7 +141,7 @@ final class ReplayRun: Sendable {
             // Cancellation ends the sleep early, and then the loop.
             try? await Task.sleep(for: .milliseconds(Self.restMilliseconds))
             let left = giveUpAfterMilliseconds.map { Int64(clamping: $0 - stalled) } ?? .max
-            await turns.signal.wait(for: turns.region, after: version, atMost: min(Self.lookEveryMilliseconds, left))
+            await turns.signal.wait(for: turns.region, after: version, atMost: min(Self.pollIntervalMilliseconds, left))
         }
         return .nothing
     }
@@ -162,10 +162,10 @@ final class ReplayRun: Sendable {
         let since = trouble?.since ?? now
         // A store that another process has open is not an error while `--give-up-after` limits the waiting.
         let isWaitedFor = error.code == .inUse && giveUpAfterMilliseconds != nil
-        let isLasting = !isWaitedFor && now - since >= Self.storeTroubleNanoseconds && status.storeFailures > 1
+        let isLasting = !isWaitedFor && now - since >= Self.storeErrorGraceNanoseconds && status.storeFailures > 1
         // Damage cannot be repaired while the store is open.
         if error.code == .damaged || once && isLasting { return error }
-        if error != trouble?.error { receiver.tell(error) }
+        if error != trouble?.error { receiver.report(error) }
         trouble = StoreFailure(error: error, since: since)
         return nil
     }

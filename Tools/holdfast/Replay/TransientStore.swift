@@ -62,7 +62,7 @@ final class TransientStore: ReplayQueues {
         _ = try queueStatistics(at: path, region)
         let store = try await open(given)
         do {
-            let sending = try takeSending(path, region)
+            let sending = try acquireSenderLock(path, region)
             // This fails at once if the service sends to the region itself.
             let epoch = store.isOwn ? nil : try await store.head(of: region, entriesMax: 0, bytesMax: 0).epoch
             let machine = try await store.state().machine
@@ -167,7 +167,7 @@ final class TransientStore: ReplayQueues {
     /// Locks the region for this process, so that no other process sends to it while the store is closed.
     ///
     /// Returns nil where no lock file can be created, for example on a full disk.
-    private static func takeSending(_ path: String, _ region: RegionID) throws -> FileLock? {
+    private static func acquireSenderLock(_ path: String, _ region: RegionID) throws -> FileLock? {
         let file = lockPath(path, region)
         while let attempt = try? FileLock.attempt(file, beside: path + "/" + DataFile.name) {
             guard case .held(let lock) = attempt else {

@@ -44,7 +44,7 @@ final class ScenarioRun {
         do throws(HoldfastError) {
             return try await Self.carryOut(command, region.id, controller)
         } catch {
-            throw try Refusal(error, stranger: region)
+            throw try Refusal(error, invalidRegion: region)
         }
     }
 
@@ -58,7 +58,7 @@ final class ScenarioRun {
         // A new deployment starts with epoch 1.
         let epoch = controller?.epoch ?? 1
         if let ifEpoch, ifEpoch != epoch { throw Refusal(staleEpoch: ifEpoch, current: epoch) }
-        let (configuration, stranger) = try configuration(deployment)
+        let (configuration, invalidRegion) = try configuration(deployment)
         do throws(HoldfastError) {
             if let controller {
                 return try await controller.configure(
@@ -71,7 +71,7 @@ final class ScenarioRun {
             // Validate before creating anything.
             do throws(FailoverError) { try configuration.validate() } catch { throw HoldfastError(error) }
         } catch {
-            throw try Refusal(error, stranger: stranger)
+            throw try Refusal(error, invalidRegion: invalidRegion)
         }
         let directory = try TemporaryDirectory()
         controller = try await RegionFailoverController.create(
@@ -100,10 +100,10 @@ final class ScenarioRun {
                 throw Refusal(badName: name, error.message)
             }
         }
-        var stranger: NamedRegion?
+        var invalidRegion: NamedRegion?
         func region(_ name: String) -> RegionID {
             let region = NamedRegion(name, outside: regions)
-            if !region.isName { stranger = stranger ?? region }
+            if !region.isName { invalidRegion = invalidRegion ?? region }
             return region.id
         }
         var configuration = FailoverConfiguration(local: region(deployment.local), regions: regions)
@@ -112,7 +112,7 @@ final class ScenarioRun {
             configuration.suspectAfterMilliseconds = suspectAfter
         }
         if let capacity = deployment.historyCapacity { configuration.historyCapacity = Int(capacity) }
-        return (configuration, stranger)
+        return (configuration, invalidRegion)
     }
 
     // MARK: Other commands
@@ -192,8 +192,8 @@ struct NamedRegion {
     init(_ name: String, outside regions: [RegionID]) {
         self.name = name
         let valid = RegionID(utf8: name.utf8)
-        let strangers = (0...regions.count).lazy.compactMap { RegionID(utf8: "stranger-\($0)".utf8) }
-        id = valid ?? strangers.first { !regions.contains($0) } ?? "stranger"
+        let placeholders = (0...regions.count).lazy.compactMap { RegionID(utf8: "stranger-\($0)".utf8) }
+        id = valid ?? placeholders.first { !regions.contains($0) } ?? "stranger"
         isName = valid != nil
     }
 }
@@ -210,17 +210,17 @@ struct Refusal: Error {
     /// Converts an error to a refusal; rethrows it if it is a system failure, such as a full disk.
     ///
     /// `stranger`: The region of the command, if its name may be invalid.
-    init(_ error: HoldfastError, stranger: NamedRegion?) throws(HoldfastError) {
-        let isOfTheMachine = error.field == "disk" || error.field == "map"
-        guard Self.codes.contains(error.code), !isOfTheMachine else { throw error }
-        guard let stranger, !stranger.isName, error.region == stranger.id else {
+    init(_ error: HoldfastError, invalidRegion: NamedRegion?) throws(HoldfastError) {
+        let isSystemFailure = error.field == "disk" || error.field == "map"
+        guard Self.codes.contains(error.code), !isSystemFailure else { throw error }
+        guard let invalidRegion, !invalidRegion.isName, error.region == invalidRegion.id else {
             // Omit the temporary store's path, which differs on each run.
             var refusal = error
             refusal.path = nil
             json = refusal.json
             return
         }
-        json = Self.json(error.code, region: stranger.name, Self.noName, field: error.field)
+        json = Self.json(error.code, region: invalidRegion.name, Self.noName, field: error.field)
     }
 
     init(staleEpoch given: UInt64, current: UInt64) {

@@ -35,7 +35,7 @@ final class PluggedEngine: ConsensusEngine {
         /// This process's proposals that the engine has not delivered yet, keyed by the hash of their bytes.
         var expected: [Hash128: AsyncStream<Answer>.Continuation] = [:]
         /// When `hasten` last proposed a no-op.
-        var hastenedAt: Int64 = 0
+        var commitForcedAt: Int64 = 0
     }
 
     private typealias Answer = Result<UInt64, any Error>
@@ -97,7 +97,7 @@ final class PluggedEngine: ConsensusEngine {
             return try await send(Self.read())
         }
         let index = try await answer { $0.yield(.success(try await readIndex())) }
-        if handed.last < index { Task { await hasten(connection) { self.handed.last < index } } }
+        if handed.last < index { Task { await forceCommit(connection) { self.handed.last < index } } }
         return index
     }
 
@@ -121,7 +121,7 @@ final class PluggedEngine: ConsensusEngine {
         let index = try await answer { answer in
             self.state.withLock { $0.expected[key] = answer }
             try await connection.propose(entry)
-            await self.hasten(connection) { self.state.withLock { $0.expected[key] != nil } }
+            await self.forceCommit(connection) { self.state.withLock { $0.expected[key] != nil } }
         }
         guard index > before else {
             throw stateMachine.stop(
@@ -140,14 +140,14 @@ final class PluggedEngine: ConsensusEngine {
     ///
     /// Many engines piggyback the commit index on their next message, so a follower may learn of a commit a whole
     /// heartbeat interval late. A new entry forces that message to be sent at once.
-    private func hasten(_ connection: Connection, while isMissing: () -> Bool) async {
+    private func forceCommit(_ connection: Connection, while isMissing: () -> Bool) async {
         var pause: Int64 = 5
         while (try? await source.sleep(milliseconds: pause)) != nil, isMissing() {
             let isDue = state.withLock { state in
                 // One no-op serves all waiting calls.
                 let now = source.elapsedMilliseconds
-                guard now - state.hastenedAt >= 5 else { return false }
-                state.hastenedAt = now
+                guard now - state.commitForcedAt >= 5 else { return false }
+                state.commitForcedAt = now
                 return true
             }
             if isDue { try? await connection.propose(Self.encode(Self.read())) }

@@ -8,7 +8,7 @@ internal import RegionFailover
 /// healthy regions suspect.
 struct RegionWatch {
     /// When a member last reported to the log, as of the last call of `look`.
-    private var toldAt: Timestamp?
+    private var reportedAt: Timestamp?
     /// The end of the last gap; earlier silence does not count.
     private var gapEnd: Timestamp?
 
@@ -30,10 +30,10 @@ struct RegionWatch {
         isLeading: Bool
     ) -> [FailoverCommand.RegionSilence]? {
         let suspectAfter = machine.configuration.suspectAfterMilliseconds
-        let lastTold = machine.snapshot.lastTick
-        let sinceTold = lastTold.map { now.milliseconds(since: $0) } ?? .max
-        let isInGap = noteGaps(lastTold, sinceTold, now, longest: max(suspectAfter / 2, 1))
-        var isDue = isLeading && (isInGap || sinceTold >= suspectAfter / 8)
+        let lastReported = machine.snapshot.lastTick
+        let sinceReport = lastReported.map { now.milliseconds(since: $0) } ?? .max
+        let isInGap = noteGaps(lastReported, sinceReport, now, longest: max(suspectAfter / 2, 1))
+        var isDue = isLeading && (isInGap || sinceReport >= suspectAfter / 8)
         let silences = machine.statuses.map { status in
             let known = max(0, now.milliseconds(since: status.lastSeen))
             let sinceGap = gapEnd.map { max(0, now.milliseconds(since: $0)) } ?? .max
@@ -45,10 +45,10 @@ struct RegionWatch {
             isDue = isDue || isLeading && isLive && silence >= suspectAfter
             // Without a newer heartbeat, overstate the silence, which has no effect on the state. An exact value would
             // be stale when it reached the log, and each report would shorten the silence by its own latency.
-            let told = isNews ? silence : silence + suspectAfter / 8
+            let reported = isNews ? silence : silence + suspectAfter / 8
             return FailoverCommand.RegionSilence(
                 status.region,
-                milliseconds: isLeading ? told : min(told, suspectAfter - 1)
+                milliseconds: isLeading ? reported : min(reported, suspectAfter - 1)
             )
         }
         // After a gap, the leader reports first.
@@ -59,14 +59,16 @@ struct RegionWatch {
     ///
     /// A delayed report may have ended the gap before this call.
     private mutating func noteGaps(
-        _ lastTold: Timestamp?,
-        _ sinceTold: Int64,
+        _ lastReported: Timestamp?,
+        _ sinceReport: Int64,
         _ now: Timestamp,
         longest: Int64
     ) -> Bool {
-        if let lastTold, let toldAt, lastTold.milliseconds(since: toldAt) >= longest { gapEnd = lastTold }
-        toldAt = lastTold
-        guard sinceTold >= longest else { return false }
+        if let lastReported, let reportedAt, lastReported.milliseconds(since: reportedAt) >= longest {
+            gapEnd = lastReported
+        }
+        reportedAt = lastReported
+        guard sinceReport >= longest else { return false }
         gapEnd = now
         return true
     }

@@ -84,11 +84,11 @@ extension Replica {
         }
         guard isLeading else { return }
         try await replacePrimary(session)
-        try await endOverdueClosing(session)
+        try await finishOverdueChange(session)
     }
 
     /// Completes or aborts a change of primary whose initiator has gone away.
-    func endOverdueClosing(_ session: ReplicaSession) async throws(HoldfastError) {
+    func finishOverdueChange(_ session: ReplicaSession) async throws(HoldfastError) {
         guard let machine = stateMachine.machine, let step = leases.overdueStep(machine, now: clock.now.time) else {
             return
         }

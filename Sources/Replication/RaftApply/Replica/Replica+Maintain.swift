@@ -146,7 +146,7 @@ extension Replica {
                     // that this member is the leader, and waits.
                     try self.checkFitToLead()
                     try await withThrowingTaskGroup { group in
-                        group.addTask { try await self.lookAfter(session) }
+                        group.addTask { try await self.runMaintenance(session) }
                         if let whileLeading = self.whileLeading { group.addTask { try await whileLeading(self) } }
                         // If one task fails, the other is cancelled, and the leadership ends.
                         for try await _ in group {}
@@ -188,7 +188,7 @@ extension Replica {
         options.logger.info("This replica does not lead any more", metadata: ["holdfast.member": "\(options.name)"])
     }
 
-    private func lookAfter(_ session: ReplicaSession) async throws {
+    private func runMaintenance(_ session: ReplicaSession) async throws {
         var digestAt = stateMachine.applied.index
         var snapshots = SnapshotAttempts()
         while !Task.isCancelled {

@@ -10,7 +10,7 @@ package protocol Cluster: Sendable {
 
     /// The index of the log's last entry.
     func lastIndex() async throws(HoldfastError) -> UInt64
-    func look() async throws(HoldfastError) -> ClusterProgress
+    func progress() async throws(HoldfastError) -> ClusterProgress
     /// Throws if the log is not accepting writes.
     func checkWrites() async throws(HoldfastError)
     /// Sends a `GET` to another replica; returns nil if it fails or times out.
@@ -54,8 +54,8 @@ package struct ReplicaBackend: Backend {
     package func create(_ change: () throws -> DeploymentChange) -> Bool { false }
 
     /// Reads the progress of all replicas; returns nil if the log does not respond in time.
-    func look(within milliseconds: Int64) async -> ClusterProgress? {
-        await within(milliseconds) { try? await cluster.look() }
+    func progress(within milliseconds: Int64) async -> ClusterProgress? {
+        await within(milliseconds) { try? await cluster.progress() }
     }
 
     /// The reason why the log is rejecting writes; nil while it accepts them.

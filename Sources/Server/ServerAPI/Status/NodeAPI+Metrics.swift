@@ -118,10 +118,10 @@ extension ReplicaBackend {
             "1 while the leader cannot trim the log, which therefore grows.",
             replica.trimFailure == nil ? 0 : 1
         )
-        let look = await look(within: Self.logMilliseconds)
-        let takesWrites = look == nil ? false : await writeFailure() == nil
+        let progress = await progress(within: Self.logMilliseconds)
+        let takesWrites = progress == nil ? false : await writeFailure() == nil
         exposition.add("holdfast_log_reachable", "1 while etcd accepts writes from this replica.", takesWrites ? 1 : 0)
-        look?.add(to: &exposition)
+        progress?.add(to: &exposition)
     }
 }
 

@@ -10,15 +10,15 @@ extension NodeAPI {
 
     func status() async throws -> JSON {
         let (replicated, server) = (backend.replicated, server())
-        let look = await replicated?.look(within: Self.logMilliseconds)
+        let progress = await replicated?.progress(within: Self.logMilliseconds)
         let view = try await backend.view(.local)
-        let regions = try await regions(view, await sends(look, view.queues))
-        let failure = look == nil ? nil : await replicated?.writeFailure()
+        let regions = try await regions(view, await sends(progress, view.queues))
+        let failure = progress == nil ? nil : await replicated?.writeFailure()
         let log = replicated.map(\.cluster.place).map {
             ["endpoints": $0.endpoints, "prefix": $0.prefix, "writeFailure": failure.json] as JSONFields
         }
         let (lastIndex, leader): (UInt64?, String?) =
-            replicated == nil ? (0, backend.name) : (look?.lastIndex, look?.leader)
+            replicated == nil ? (0, backend.name) : (progress?.lastIndex, progress?.leader)
         let certificates = server.certificates.sorted { $0.key < $1.key }.map { path, end -> JSONFields in
             ["path": path, "validMs": end * 1000 - System.wallMilliseconds]
         }
@@ -30,7 +30,7 @@ extension NodeAPI {
             "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,
             "leader": leader.json,
             "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary).json,
-            "configuration": (machine?.configuration.json).json, "replicas": look?.members.map(\.json) ?? [],
+            "configuration": (machine?.configuration.json).json, "replicas": progress?.members.map(\.json) ?? [],
             "regions": regions,
             "mode": replicated == nil ? "local" : "replicated", "version": server.version,
             "needsCredentials": server.needsCredentials, "exposure": server.exposure,
@@ -67,11 +67,11 @@ extension NodeAPI {
     }
 
     /// The delivery results by region, from the node that delivers; nil if that node cannot be reached.
-    private func sends(_ look: ClusterProgress?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
+    private func sends(_ progress: ClusterProgress?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
         var answer: JSON?
         if backend.isSending {
             answer = deliveries.json(queues)
-        } else if let address = look?.members.first(where: { $0.report.member == look?.leader })?.address {
+        } else if let address = progress?.members.first(where: { $0.report.member == progress?.leader })?.address {
             answer = await backend.replicated?.cluster.get(address + "/deliveries", within: Self.leaderMilliseconds)
         }
         guard let regions = answer?.elements else { return nil }

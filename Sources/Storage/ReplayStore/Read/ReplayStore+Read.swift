@@ -56,7 +56,7 @@ extension ReplayStore {
             let (databases, known) = catalog.withLock { ($0.databases, $0.memtable(above: number)) }
             // The catalog has no matching memtable while a checkpoint is being published, so retry. After a failed
             // commit the catalog is never updated, and the read uses the data file alone.
-            guard let memtable = known ?? (collector.staged.withLock { $0.poison != nil } ? Memtable() : nil) else {
+            guard let memtable = known ?? (groupCommit.staged.withLock { $0.poison != nil } ? Memtable() : nil) else {
                 sched_yield()
                 continue
             }
@@ -104,11 +104,11 @@ extension StoreView {
             blocksStay: keepsValues
         )
         if row.hasGaps { reader.removed = removals(of: region, row, from: position, entries: entriesMax) }
-        let inTail = firstInTail(row.number)
+        let memtableStart = firstInMemtable(row.number)
         var isLoaded = true
         let firstBlock = position > row.headPosition ? try block(containing: position, of: row.number) : 0
         try forEachBlock(of: row.number, from: firstBlock) { (block) throws(HoldfastError) in
-            isLoaded = loaded?.has(block, inTail: inTail) ?? true
+            isLoaded = loaded?.has(block, memtableStart: memtableStart) ?? true
             return isLoaded && reader.take(block)
         }
         return reader.finish(isLoaded: isLoaded)
@@ -322,12 +322,12 @@ package struct LoadedBlocks: Sendable {
             (last, sum) = (position, 0)
             return
         }
-        let inTail = view.firstInTail(queue)
+        let memtableStart = view.firstInMemtable(queue)
         var (last, bytes, sum) = (position, 0, UInt8(0))
         // Ignore damage: the read that needs the block reports it.
         try? view.forEachBlock(of: queue, from: position + 1) { (block) throws(HoldfastError) in
             // The page that leads to the next block is loaded by now, but not the block itself.
-            guard bytes < Self.bytesMax, let first = try? block.position(), first < inTail else { return false }
+            guard bytes < Self.bytesMax, let first = try? block.position(), first < memtableStart else { return false }
             for index in stride(from: 0, to: block.bytes.count, by: System.pageSize) { sum &+= block.bytes[index] }
             if !block.bytes.isEmpty { sum &+= block.bytes[block.bytes.count - 1] }
             bytes += block.bytes.count
@@ -341,16 +341,16 @@ package struct LoadedBlocks: Sendable {
 
     /// Whether a block is in memory.
     ///
-    /// `inTail`: The first position whose block is not in the data file yet.
-    func has(_ block: borrowing StoredBlock, inTail: UInt64) -> Bool {
+    /// `memtableStart`: The first position whose block is not in the data file yet.
+    func has(_ block: borrowing StoredBlock, memtableStart: UInt64) -> Bool {
         guard let first = try? block.position() else { return false }
-        return first <= last || first >= inTail
+        return first <= last || first >= memtableStart
     }
 }
 
 extension StoreView {
     /// The position of the queue's first block that is only in the memtable; `UInt64.max` if there is none.
-    func firstInTail(_ queue: UInt32) -> UInt64 {
+    func firstInMemtable(_ queue: UInt32) -> UInt64 {
         let first = memtable[.queue(queue)]?.added.first
         return first.flatMap { try? Key.number(from: $0.key.span) } ?? .max
     }

@@ -24,7 +24,7 @@ package final class StoreReader {
     private enum Source {
         case pages(PageFile)
         /// One commit, the memtable replayed from the journal, and the reader slot that pins the commit's pages.
-        case commit(PageFile, Meta, Memtable, ReaderPlace)
+        case commit(PageFile, Meta, Memtable, ReaderSlot)
         case remote(RemoteStore)
     }
 
@@ -123,7 +123,7 @@ package final class StoreReader {
             return try openAlone(path, data, isComplete: isComplete, since: error)
         }
         let place = try engine { () throws(LMDBError) in
-            try ReaderPlace(path, readersMax: StoreLimits.readerPlaces)
+            try ReaderSlot(path, readersMax: StoreLimits.readerPlaces)
         }
         let end = clock() + readMilliseconds
         let isLate = { clock() >= end }

@@ -136,7 +136,7 @@ final class GroupCommit: Sendable {
 /// Resuming a task wakes a pool thread, which runs that one task and goes back to sleep, so resuming many tasks from
 /// one thread costs two context switches each. To avoid this, the first tasks to wake resume the others before they
 /// continue. An atomic counter hands out the indices, so each task is resumed exactly once.
-final class Answers: Sendable {
+final class Completions: Sendable {
     private let waiting: [WaitingTask<GroupCommit.Answer>]
     private let outcomes: [GroupCommit.Outcome]
     private let next = Atomic(0)
@@ -149,7 +149,7 @@ final class Answers: Sendable {
     }
 
     /// Resumes the tasks that are still waiting.
-    func tell() {
+    func resumeCallers() {
         while true {
             // Acquire-release ordering makes the writer's stores to this object visible to every task that increments
             // the counter, even one that got its result before it suspended.
@@ -201,7 +201,7 @@ extension GroupCommit {
     /// The result for one caller, with the results that it must first deliver to other callers.
     struct Answer: Sendable {
         var outcome: Outcome
-        var others: Answers?
+        var others: Completions?
     }
 
     /// The outcome of an append; small, since it is copied several times.

@@ -96,7 +96,7 @@ final class SeenState {
     let origin: RegionID
     var ranges: SeenRanges
     /// The highest incarnation for which a call consisting only of duplicates has been logged; nil for none.
-    private var toldIncarnation: UInt64?
+    private var reportedIncarnation: UInt64?
     /// The key of the range that was stored last, since most transactions extend the same range.
     private var lastKey: (number: SeenRanges.Number, bytes: [UInt8])?
 
@@ -114,9 +114,9 @@ final class SeenState {
     }
 
     /// Whether to log a call that consisted only of duplicates; true once per incarnation, because retries are normal.
-    func mustTell(_ identity: WriteIdentity) -> Bool {
-        guard toldIncarnation.map({ $0 < identity.incarnation }) ?? true else { return false }
-        toldIncarnation = identity.incarnation
+    func mustReport(_ identity: WriteIdentity) -> Bool {
+        guard reportedIncarnation.map({ $0 < identity.incarnation }) ?? true else { return false }
+        reportedIncarnation = identity.incarnation
         return true
     }
 }

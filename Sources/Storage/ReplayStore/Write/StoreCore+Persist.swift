@@ -201,7 +201,7 @@ extension StoreCore {
             guard failure.error.code == .full, copies.giveWay() else { throw failure }
             return try writeCheckpoint()
         }
-        settle()
+        completeCheckpoint()
     }
 
     private func failure(_ failure: Checkpoint.Failure, after last: UInt64) -> PersistFailure {
@@ -277,7 +277,7 @@ extension StoreCore {
             )
             return journal.makeWay()
         }
-        settleLater()
+        completeBackgroundCheckpoint()
         journal.free(through: running.record)
     }
 }

@@ -216,7 +216,7 @@ package final class StoreCore {
     }
 
     /// Empties the memtable after a synchronous checkpoint, and publishes the new state.
-    func settle() {
+    func completeCheckpoint() {
         forgetSmallBlocks()
         lastTransaction += 1
         memtable = Memtable()
@@ -233,9 +233,9 @@ package final class StoreCore {
     }
 
     /// Replaces the memtable with `later` after the background checkpoint has succeeded.
-    func settleLater() {
+    func completeBackgroundCheckpoint() {
         memtable = exchange(&later, with: nil) ?? Memtable()
-        catalog.withLock { $0.settleLater() }
+        catalog.withLock { $0.completeBackgroundCheckpoint() }
     }
 
     /// Discards `later` after the background checkpoint has failed; the memtable still has every change.
@@ -405,7 +405,7 @@ package struct StoreCatalog: Sendable {
     }
 
     /// Records that the background checkpoint has succeeded.
-    mutating func settleLater() {
+    mutating func completeBackgroundCheckpoint() {
         (memtable, later) = (present.later ?? Memtable(), nil)
         checkpoint += 1
     }

@@ -260,7 +260,7 @@ extension StoreTransaction {
         touch(queue)
         queue.tally.accept(admission.accepted, bytes: call.rawBytes(without: admission.duplicates))
         queue.tally.duplicates += admission.duplicates.count
-        if let identity = admission.departed, let seen = queue.seen(of: identity.origin), seen.mustTell(identity) {
+        if let identity = admission.departed, let seen = queue.seen(of: identity.origin), seen.mustReport(identity) {
             queue.tally.departed.append(identity)
         }
         return AppendReceipt(

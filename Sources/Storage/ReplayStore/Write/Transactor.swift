@@ -31,27 +31,27 @@ final class Transactor: @unchecked Sendable {
         var isOutcomeUnknown = false
     }
 
-    private let collector: GroupCommit
+    private let groupCommit: GroupCommit
     private let core: StoreCore
     private let metrics = StoreMetrics()
     /// The number of callers that the current batch has resumed, most of which will submit again at once.
-    private var told = 0
+    private var resumedCallers = 0
     /// How long the last commit took.
     private var commitNanoseconds: UInt64 = 0
     /// An estimate of the commit latency on an otherwise idle disk; nil before the first commit.
     private var usualNanoseconds: UInt64?
 
-    init(_ collector: GroupCommit, _ core: StoreCore) {
-        self.collector = collector
+    init(_ groupCommit: GroupCommit, _ core: StoreCore) {
+        self.groupCommit = groupCommit
         self.core = core
     }
 
     /// Runs transactions on this thread until the store is closed.
-    static func run(_ collector: GroupCommit, _ core: StoreCore) {
-        let transactor = Transactor(collector, core)
-        collector.transactor.withLock { $0 = transactor }
-        while let work = collector.take() { collector.perform(work) }
-        collector.transactor.withLock { $0 = nil }
+    static func run(_ groupCommit: GroupCommit, _ core: StoreCore) {
+        let transactor = Transactor(groupCommit, core)
+        groupCommit.transactor.withLock { $0 = transactor }
+        while let work = groupCommit.take() { groupCommit.perform(work) }
+        groupCommit.transactor.withLock { $0 = nil }
     }
 
     /// The commit latency up to which a caller may run the transaction itself and block a cooperative pool thread.
@@ -76,19 +76,24 @@ final class Transactor: @unchecked Sendable {
 
     /// Runs one batch, and then starts a background checkpoint if one is due.
     func perform(_ work: GroupCommit.Work) -> Next {
-        told = 0
+        resumedCallers = 0
         runAll(work)
         // Small blocks are normally merged before a checkpoint. A batch that only removes data skips the merge, which
         // would temporarily need more space.
-        if core.isCheckpointDue, !core.isMergeDue || work.onlyRemoves, collector.staged.withLock({ $0.poison == nil }) {
+        if core.isCheckpointDue, !core.isMergeDue || work.onlyRemoves, groupCommit.staged.withLock({ $0.poison == nil })
+        {
             core.startCheckpoint()
         }
-        return Next(canBeLed: canBeLed, callers: told, waitsUntil: System.monotonicNanoseconds + 2 * commitNanoseconds)
+        return Next(
+            canBeLed: canBeLed,
+            callers: resumedCallers,
+            waitsUntil: System.monotonicNanoseconds + 2 * commitNanoseconds
+        )
     }
 
     /// Runs the batch as one transaction, or call by call if the disk is nearly full.
     private func runAll(_ work: GroupCommit.Work) {
-        if let poison = collector.staged.withLock({ $0.poison }) { return refuse(work, poison) }
+        if let poison = groupCommit.staged.withLock({ $0.poison }) { return refuse(work, poison) }
         guard core.space.watch.isUnchanged() || findFiles(for: work) else { return }
         guard finishCheckpoint(waits: false, work) else { return }
         let adding = work.controls.filter { !$0.puts.isEmpty }
@@ -113,7 +118,7 @@ final class Transactor: @unchecked Sendable {
         for control in adding {
             switch core.space.makeRoom(for: [], [control], pending: core.memtable.size) {
             case .none(let error):
-                collector.spaceRefusal.withLock { $0 = error }
+                groupCommit.spaceRefusal.withLock { $0 = error }
                 control.end(error)
             case .reserved, .tight: run(GroupCommit.Work(controls: [control]))
             }
@@ -125,7 +130,7 @@ final class Transactor: @unchecked Sendable {
             if case .none(let error) = core.space.makeRoom(for: [call], [], pending: core.memtable.size) {
                 core.spaceRefusal = error
             }
-            collector.spaceRefusal.withLock { $0 = core.spaceRefusal }
+            groupCommit.spaceRefusal.withLock { $0 = core.spaceRefusal }
             run(GroupCommit.Work(appends: append))
             core.spaceRefusal = nil
         }
@@ -136,7 +141,7 @@ final class Transactor: @unchecked Sendable {
         guard case .reserved = core.space.makeRoom(for: work.appends.calls, adding, pending: core.memtable.size) else {
             return false
         }
-        collector.spaceRefusal.withLock { $0 = nil }
+        groupCommit.spaceRefusal.withLock { $0 = nil }
         return true
     }
 
@@ -149,7 +154,7 @@ final class Transactor: @unchecked Sendable {
             try core.finishCheckpoint(waits: waits)
             return true
         } catch {
-            refuse(work, collector.poison(error.error, core.options.logger))
+            refuse(work, groupCommit.poison(error.error, core.options.logger))
             return false
         }
     }
@@ -167,7 +172,7 @@ final class Transactor: @unchecked Sendable {
             core.space.watch.noteFound()
             return true
         } catch {
-            refuse(work, error.isOutcomeUnknown ? collector.poison(error.error, core.options.logger) : error.error)
+            refuse(work, error.isOutcomeUnknown ? groupCommit.poison(error.error, core.options.logger) : error.error)
             return false
         }
     }
@@ -187,7 +192,7 @@ final class Transactor: @unchecked Sendable {
     ///
     /// `isRepeated` is true for the single retry of a transaction that needed a checkpoint first.
     private func run(_ work: GroupCommit.Work, isRepeated: Bool = false) {
-        if let poison = collector.staged.withLock({ $0.poison }) { return refuse(work, poison) }
+        if let poison = groupCommit.staged.withLock({ $0.poison }) { return refuse(work, poison) }
         if work.onlyRemoves, !core.space.makeRoomToRemove(pending: core.memtable.size) {
             guard finishCheckpoint(waits: true, work) else { return }
             core.space.makeRoomToRemove(pending: core.memtable.size)
@@ -201,7 +206,7 @@ final class Transactor: @unchecked Sendable {
                 return run(work, isRepeated: true)
             }
             // The transaction failed, or its outcome is unknown: every caller in it gets the error.
-            if failure.isOutcomeUnknown { collector.poison(failure.error, core.options.logger) } else { reload() }
+            if failure.isOutcomeUnknown { groupCommit.poison(failure.error, core.options.logger) } else { reload() }
             return refuse(work, failure.error)
         }
         if let nanoseconds = ended.commitNanoseconds {
@@ -215,7 +220,7 @@ final class Transactor: @unchecked Sendable {
                 syncNanoseconds: nanoseconds
             )
         }
-        tell(work, ended)
+        resumeCallers(work, ended)
     }
 
     /// Applies the work in one transaction, and commits it.
@@ -282,7 +287,7 @@ final class Transactor: @unchecked Sendable {
 
     // MARK: Results
 
-    private func tell(_ work: GroupCommit.Work, _ ended: Ended) {
+    private func resumeCallers(_ work: GroupCommit.Work, _ ended: Ended) {
         let queues = core.touchedQueues
         for queue in queues {
             let tally = queue.tally
@@ -290,7 +295,7 @@ final class Transactor: @unchecked Sendable {
             if !tally.lost.isEmpty { core.options.logger.lost(tally.lost, of: queue.region) }
             if !tally.departed.isEmpty { core.options.logger.departed(tally.departed, of: queue.region) }
         }
-        collector.signal.changed(queues)
+        groupCommit.signal.changed(queues)
         for (control, refusal) in zip(work.controls, ended.refusals) { control.end(refusal) }
         // Loop by index, since an iterator would copy each outcome.
         for index in ended.outcomes.indices {
@@ -300,14 +305,14 @@ final class Transactor: @unchecked Sendable {
         if work.appends.count == 1 {
             work.appends.waiting[0].wake(with: GroupCommit.Answer(outcome: ended.outcomes[0]))
         } else {
-            Answers(work.appends.waiting, ended.outcomes).tell()
+            Completions(work.appends.waiting, ended.outcomes).resumeCallers()
         }
-        told += work.controls.count + work.appends.count
+        resumedCallers += work.controls.count + work.appends.count
     }
 
     private func refuse(_ work: GroupCommit.Work, _ error: HoldfastError) {
         for control in work.controls { control.end(error) }
-        Answers(work.appends.waiting, work.appends.waiting.map { _ in .refused(error) }).tell()
+        Completions(work.appends.waiting, work.appends.waiting.map { _ in .refused(error) }).resumeCallers()
     }
 
     /// Restores the state in memory after an aborted transaction.
@@ -315,7 +320,7 @@ final class Transactor: @unchecked Sendable {
         do throws(HoldfastError) {
             try core.reload()
         } catch {
-            collector.poison(error, core.options.logger)
+            groupCommit.poison(error, core.options.logger)
         }
     }
 }

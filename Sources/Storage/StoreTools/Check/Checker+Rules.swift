@@ -15,7 +15,7 @@ extension Checker {
         try checkMembers(view, rows.map(\.0))
         var tables: [Table] = [.superblock, .regions, .lost, .controller]
         if level != .quick { tables += [.history] + rows.map { .dead($0.1.number) } }
-        if level != .quick, isLogs(view.superblock) { tables.append(.raft) }
+        if level != .quick, isLiveReplica(view.superblock) { tables.append(.raft) }
         for table in tables {
             guard view.has(table) else { continue }
             try view.read(table) { (key, value) throws(FormatError) in
@@ -140,7 +140,7 @@ extension Checker {
     ///
     /// A load, a restore or a recovery assigns a new identity. No replica opens such a store, so its table `raft` is
     /// unused.
-    private func isLogs(_ superblock: Superblock) -> Bool {
+    private func isLiveReplica(_ superblock: Superblock) -> Bool {
         guard case .replicated(let cluster) = superblock.mode else { return false }
         let hash = XXH3.hash128((Array("holdfast replica ".utf8) + cluster).span)
         return superblock.store == StoreID(high: hash.high, low: hash.low)
@@ -158,7 +158,7 @@ extension Checker {
                 )
             }
         }
-        guard isLogs(view.superblock) else { return }
+        guard isLiveReplica(view.superblock) else { return }
         var found = LogRows()
         try view.scan(.raft) { (key, value) throws(HoldfastError) in
             // Rows that cannot be read are reported elsewhere.

@@ -180,7 +180,7 @@ struct QueueWalk {
     }
 
     /// The number of positions between the head and the end of the queue that lie in recorded gaps.
-    private var lostBehindHead: UInt64 {
+    private var positionsInGaps: UInt64 {
         ranges.reduce(into: 0) { sum, range in
             let first = max(range.first, row.headPosition)
             if range.last >= first, range.last < row.nextPosition { sum &+= range.last - first &+ 1 }
@@ -197,7 +197,7 @@ struct QueueWalk {
         if blocks == 0, row.entries > 0, !isDamaged {
             note("counters", "The region's row counts \(row.entries) entries, but the queue is empty.")
         }
-        if row.entries &+ lostBehindHead != row.nextPosition - row.headPosition {
+        if row.entries &+ positionsInGaps != row.nextPosition - row.headPosition {
             let message =
                 "The row of region '\(region)' counts \(row.entries) entries, which does not match a queue from "
                 + "position \(row.headPosition) to before \(row.nextPosition)."

@@ -49,7 +49,7 @@ package struct IdentitySet: Sendable {
     private var floors: [RegionID: SeenRanges.Number] = [:]
 
     /// The number of ranges in one incarnation that triggers a merge, which limits the memory for unsorted input.
-    private var settleAt = 4 * StoreLimits.seenRangesMax
+    private var mergeThreshold = 4 * StoreLimits.seenRangesMax
 
     package init(_ all: some Sequence<IdentityRange> = []) {
         for range in all { insert(range) }
@@ -60,9 +60,9 @@ package struct IdentitySet: Sendable {
     package mutating func insert(_ range: IdentityRange) {
         let life = Life(origin: range.origin, incarnation: range.incarnation)
         ranges[life, default: []].join(range.first...range.last)
-        guard ranges[life]?.count == settleAt else { return }
+        guard ranges[life]?.count == mergeThreshold else { return }
         settle()
-        settleAt = max(settleAt, 2 * (ranges[life]?.count ?? 0))
+        mergeThreshold = max(mergeThreshold, 2 * (ranges[life]?.count ?? 0))
     }
 
     package func contains(_ identity: WriteIdentity) -> Bool { !overlapping(IdentityRange(identity)).isEmpty }

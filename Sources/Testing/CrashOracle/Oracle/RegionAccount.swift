@@ -31,7 +31,7 @@ struct RegionAccount: Sendable {
     /// No position up to this one may be received again.
     private var settledThrough: UInt64 = 0
     /// The highest position in any append receipt.
-    private var answeredThrough: UInt64 = 0
+    private var highestReceiptPosition: UInt64 = 0
     /// The last position that was received.
     private var receivedThrough: UInt64 = 0
     /// Dead letters that a call was about to queue again.
@@ -55,7 +55,7 @@ struct RegionAccount: Sendable {
         while UInt64(fates.count) < sequences.upperBound { fates.append(Fate()) }
         for sequence in sequences {
             fates[Int(sequence)].isIssued = true
-            fates[Int(sequence)].after = answeredThrough
+            fates[Int(sequence)].after = highestReceiptPosition
         }
     }
 
@@ -79,7 +79,7 @@ struct RegionAccount: Sendable {
             place(sequence, at: position, &violations)
             position += 1
         }
-        if position > first { answeredThrough = max(answeredThrough, position - 1) }
+        if position > first { highestReceiptPosition = max(highestReceiptPosition, position - 1) }
     }
 
     /// Records the position of a write, and checks that writes and positions correspond one to one.
@@ -296,7 +296,7 @@ struct RegionAccount: Sendable {
             }
         }
         let dead = Set(held.deadLetters.map(\.position))
-        settleDrain(queue, gone.union(dead))
+        resolveDrain(queue, gone.union(dead))
         for position in 1..<max(1, min(queue.headPosition, UInt64(places.count))) {
             let place = places[Int(position)]
             if gone.contains(position) || dead.contains(position) || place.isDrained { continue }
@@ -316,7 +316,7 @@ struct RegionAccount: Sendable {
     }
 
     /// Determines from the store's counter which entries before the cursor an interrupted drain removed, if any.
-    private mutating func settleDrain(_ queue: QueueStatistics, _ gone: Set<UInt64>) {
+    private mutating func resolveDrain(_ queue: QueueStatistics, _ gone: Set<UInt64>) {
         guard let most = drainMax else { return }
         drainMax = nil
         var left = queue.drained > drainedCount ? min(queue.drained - drainedCount, most) : 0

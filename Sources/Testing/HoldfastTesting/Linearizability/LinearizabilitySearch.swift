@@ -20,7 +20,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         case found
         /// No linearization was found; if `isCut` is true, the round's limit pruned branches that may contain one.
         case none(isCut: Bool)
-        case stepsUsedUp
+        case stepLimitReached
     }
 
     private struct Configuration: Hashable {
@@ -104,7 +104,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
             case .found: return true
             case .none(isCut: false): return false
             case .none(isCut: true): seen = [:]
-            case .stepsUsedUp: return nil
+            case .stepLimitReached: return nil
             }
         }
         return false
@@ -132,9 +132,9 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         while required > 0 {
             let operation = EventList.invocation(at: place)
             var step = Step.impossible
-            if let operation, isOptional(operation) == (phase == .optional), !isBehindItsLike(operation) {
+            if let operation, isOptional(operation) == (phase == .optional), !hasPendingTwin(operation) {
                 // Trying one operation evaluates the model up to three times.
-                guard steps + 3 <= stepsMax else { return .stepsUsedUp }
+                guard steps + 3 <= stepsMax else { return .stepLimitReached }
                 if phase == .optional, run >= runMax {
                     isCut = true
                 } else {
@@ -156,7 +156,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
             case (.impossible, nil) where phase != .optional && hasOptional:
                 phase = .optional
                 place = list.first
-            case (.impossible, nil), (.inVain, _):
+            case (.impossible, nil), (.deadEnd, _):
                 // An operation that was invoked after the first return cannot come next.
                 guard let undone = goBack() else { return .none(isCut: isCut) }
                 phase = isOptional(undone) ? .optional : .required
@@ -173,7 +173,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         /// The operation could always go first, but led to no order.
         ///
         /// So no other operation in its place can lead to one.
-        case inVain
+        case deadEnd
     }
 
     /// Appends an operation to the order, if the model allows it and it leads to an unvisited configuration.
@@ -182,13 +182,13 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         let isKept = after == state
         if phase == .settling, !isKept { return .later }
         if phase == .optional, isKept { return .impossible }
-        if isIdle(operation, after, isLimited: isLimited) { return isKept ? .inVain : .impossible }
+        if isIdle(operation, after, isLimited: isLimited) { return isKept ? .deadEnd : .impossible }
         linearized.insert(places[operation])
         let runAfter = phase == .optional && isLimited ? run + 1 : 0
         let configuration = Configuration(linearized: linearized.key, state: after)
         if let known = seen[configuration], known <= runAfter {
             linearized.remove(places[operation])
-            return isKept ? .inVain : .impossible
+            return isKept ? .deadEnd : .impossible
         }
         seen[configuration] = runAfter
         stack.append(Frame(operation: operation, state: state, run: run, isSettled: isKept))
@@ -245,7 +245,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
 
     private func isOptional(_ operation: Int) -> Bool { operations[operation].outcome == nil }
 
-    private func isBehindItsLike(_ operation: Int) -> Bool {
+    private func hasPendingTwin(_ operation: Int) -> Bool {
         guard let before = alike[operation] else { return false }
         return !linearized.contains(places[before])
     }

@@ -47,7 +47,7 @@ enum SubcommandCheck {
     static func run(_ arguments: [String]) throws {
         var (command, path): (any ParsableCommand.Type, String) = (HoldfastTool.self, "holdfast")
         for word in arguments {
-            let known = verbs(of: command)
+            let known = subcommands(of: command)
             guard !known.isEmpty, !word.hasPrefix("-") else { return }
             if let next = known.first(where: { $0.name == word })?.type {
                 (command, path) = (next, "\(path) \(word)")
@@ -66,7 +66,7 @@ enum SubcommandCheck {
 
     private typealias Subcommand = (name: String, type: any ParsableCommand.Type)
 
-    private static func verbs(of command: any ParsableCommand.Type) -> [Subcommand] {
+    private static func subcommands(of command: any ParsableCommand.Type) -> [Subcommand] {
         command.configuration.subcommands.map { (name: $0._commandName, type: $0) }
     }
 
@@ -75,7 +75,7 @@ enum SubcommandCheck {
         let same = (meanings[path] ?? [:]).filter { $0.value.split(separator: " ").contains(word[...]) }.map(\.key)
         if !same.isEmpty { return same }
         // The word may be a nested subcommand without its group, such as 'pause' for 'region pause'.
-        let inGroups = known.filter { group in verbs(of: group.type).contains { $0.name == word } }
+        let inGroups = known.filter { group in subcommands(of: group.type).contains { $0.name == word } }
         if !inGroups.isEmpty { return inGroups.map { "\($0.name) \(word)" } }
         let nearest = known.map { ($0.name, editDistance($0.name, word)) }.min { $0.1 < $1.1 }
         return nearest.flatMap { $0.1 <= max(1, min(2, $0.0.count / 2)) ? [$0.0] : nil } ?? []

@@ -44,7 +44,7 @@ extension HoldfastError {
         case .incomplete where (try? DirectoryLock.user(of: path)) == .some(nil): "rm -r \(store)"
         case .unknownRegion, .illegalTransition, .noSecondaryAvailable, .staleEpoch: "holdfast region status \(store)"
         // `recover` has already read everything, so another check cannot help.
-        case .damaged where HoldfastTool.verb == "recover": nil
+        case .damaged where HoldfastTool.subcommand == "recover": nil
         // Only a deep check finds damaged pages.
         case .damaged where reason == .pages: "holdfast check \(store) --level deep"
         case .poisoned where cause == .damaged: "holdfast check \(store) --level deep"
@@ -56,7 +56,7 @@ extension HoldfastError {
         case .needsResync: region.map { "holdfast region clear-resync \(store) --region \($0)" }
         case .full, .replayPending, .positionOutOfRange: "holdfast queues \(store)"
         // This command waits until the process that has the store open has stopped.
-        case .inUse where Advice.isChangingVerb: Advice.typed(without: "--wait") + " --wait 1h"
+        case .inUse where Advice.canForwardChanges: Advice.typed(without: "--wait") + " --wait 1h"
         case .backup: "holdfast restore \(store) --to \(Advice.beside(path, "-restored")) --yes"
         default: nil
         }
@@ -69,7 +69,7 @@ extension HoldfastError {
             switch meaning {
             case .owner: Advice.owner(words)
             // `check` usually sends the user to `recover`, so do not advise another check.
-            case .advice where HoldfastTool.verb == "recover":
+            case .advice where HoldfastTool.subcommand == "recover":
                 "Nothing can be recovered. Restore a backup, if there is one."
             default: words
             }
@@ -89,13 +89,13 @@ extension HoldfastError {
             if !names.isEmpty { more.append(("regions", names.json)) }
         case (.identityBelowFloor, _): message += Advice.floor(floor)
         case (.inUse, _)
-        where Advice.isChangingVerb
+        where Advice.canForwardChanges
             && text.parts.contains(where: { if case .owner = $0.meaning { true } else { false } }):
             message +=
                 " This command can share the store with a service that listens on 'control.sock', but that process is "
                 + "not listening. It is another command, a service with Holdfast 0.1.0, or a service whose log "
                 + "explains why it has no socket. Use --wait 1h to wait for it to exit."
-        case (.inUse, let path?) where HoldfastTool.verb == "compact":
+        case (.inUse, let path?) where HoldfastTool.subcommand == "compact":
             message +=
                 " To compact it while it is in use, write a copy with "
                 + "'holdfast compact \(shellQuoted(path)) --to \(Advice.beside(path, "-compact"))'."
@@ -108,9 +108,9 @@ extension HoldfastError {
 
 enum Advice {
     /// Whether the current subcommand can forward its changes to a service that has the store open.
-    fileprivate static var isChangingVerb: Bool {
+    fileprivate static var canForwardChanges: Bool {
         ["append", "ack", "drain", "drop", "park", "move", "replay", "region", "dlq", "clock"].contains(
-            HoldfastTool.verb
+            HoldfastTool.subcommand
         )
     }
 
@@ -128,11 +128,13 @@ enum Advice {
     }
 
     /// The subcommands for which the tool suggests `init` if the store is missing.
-    private static let verbsBeforeInit = ["append", "info", "queues"]
+    private static let subcommandsSuggestingInit = ["append", "info", "queues"]
 
     /// Whether `path` is plausibly a store that the user has not created yet, so that `init` is good advice.
     static func mayMakeStore(at path: String) -> Bool {
-        guard let verb = HoldfastTool.verb, verbsBeforeInit.contains(verb), !FileSystem.exists(path) else {
+        guard let subcommand = HoldfastTool.subcommand, subcommandsSuggestingInit.contains(subcommand),
+            !FileSystem.exists(path)
+        else {
             return false
         }
         return FileSystem.isDirectory(FileSystem.parent(of: path))
@@ -140,7 +142,7 @@ enum Advice {
 
     /// The message for a path without a store, for the cases in which `init` would be bad advice.
     fileprivate static func missing(_ path: String, _ said: String) -> String {
-        let isRestore = HoldfastTool.verb == "restore"
+        let isRestore = HoldfastTool.subcommand == "restore"
         let noun = isRestore ? "neither a backup nor a store" : "not a store"
         let what =
             if !FileSystem.exists(path) {
@@ -166,7 +168,9 @@ enum Advice {
             ("compact", "--in-place --yes"), ("backup", "--to \(beside(path, "-backup"))"),
             ("restore", "--to \(beside(path, "-restored")) --yes"), ("init", newRegions),
         ]
-        for (verb, rest) in wholes { text.replace("'holdfast \(verb)'", with: "'holdfast \(verb) \(store) \(rest)'") }
+        for (subcommand, rest) in wholes {
+            text.replace("'holdfast \(subcommand)'", with: "'holdfast \(subcommand) \(store) \(rest)'")
+        }
         return text.replacing("holdfast check --level", with: "holdfast check \(store) --level")
     }
 

@@ -112,7 +112,7 @@ struct ClosedPipe: Error {}
 
 extension HoldfastTool {
     /// The first word of the command line.
-    static var verb: String? { CommandLine.arguments.dropFirst().first }
+    static var subcommand: String? { CommandLine.arguments.dropFirst().first }
 
     /// Whether the command line asks for JSON; found without the parser, because the parser can fail.
     static var wantsJSON: Bool {
@@ -131,9 +131,10 @@ extension HoldfastTool {
     static func end(with error: any Error) -> Never {
         switch error {
         // Under shell completion, a message would appear in the middle of the command line.
-        case _ where verb == "---completion" && exitCode(for: error) != .success: exit(withError: ExitCode.failure)
+        case _ where subcommand == "---completion" && exitCode(for: error) != .success:
+            exit(withError: ExitCode.failure)
         case let interrupted as Interrupted:
-            tell(interrupted.failure)
+            report(interrupted.failure)
             System.end(bySignal: interrupted.signal)
         case is ClosedPipe: exit(withError: ExitCode.success)
         case _ where exitCode(for: error) == .success && message(for: error).hasPrefix("OVERVIEW: "):
@@ -142,7 +143,7 @@ extension HoldfastTool {
         case _ where error is ExitCode || exitCode(for: error) == .success: exit(withError: error)
         default:
             let failure = failure(for: error)
-            tell(failure)
+            report(failure)
             exit(withError: failure.status.exitCode)
         }
     }
@@ -179,7 +180,7 @@ extension HoldfastTool {
         }.joined(separator: "\n")
     }
 
-    private static func tell(_ failure: Failure) {
+    private static func report(_ failure: Failure) {
         if wantsJSON {
             errorOutput(failure.line)
         } else {

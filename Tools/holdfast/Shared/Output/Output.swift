@@ -95,7 +95,7 @@ final class Output {
     /// - Returns: Whether the output is on a disk.
     func settle() throws -> Bool {
         do throws(SystemError) {
-            if try file.syncWhereDisk() { return true }
+            if try file.syncIfSupported() { return true }
         } catch {
             throw Self.failure(error)
         }

@@ -8,7 +8,7 @@ import TextFormats
 /// A `holdfast-node` that the command line names by its URL, in place of a store.
 struct RemoteNode: ServiceConnection {
     /// The subcommands that need a store's files or a persistent connection, and so cannot use a URL.
-    private static let localVerbs = [
+    private static let localSubcommands = [
         "init", "load", "digest", "diff", "check", "compact", "restore", "recover", "upgrade", "replay",
         "drain", "crashtest",
     ]
@@ -23,8 +23,8 @@ struct RemoteNode: ServiceConnection {
 
     /// Refuses an invalid URL, or one for a subcommand that cannot use it.
     static func check(_ url: String) throws {
-        if let verb = HoldfastTool.verb, localVerbs.contains(verb) {
-            throw ValidationError("'\(verb)' needs a store's directory, not a URL. Run it on the node's machine.")
+        if let subcommand = HoldfastTool.subcommand, localSubcommands.contains(subcommand) {
+            throw ValidationError("'\(subcommand)' needs a store's directory, not a URL. Run it on the node's machine.")
         }
         do throws(HoldfastError) { _ = try Self(url) } catch { throw ValidationError(error.message) }
     }

@@ -150,7 +150,7 @@ final class StoreAccess: StoreReading {
 }
 
 /// Prints what a pending failover or switchover is waiting for.
-@Sendable private func tell(_ progress: ControlMessage) {
+@Sendable private func report(_ progress: ControlMessage) {
     guard HoldfastTool.takesText, let text = try? progress.members.required("text", String.self) else { return }
     errorOutput("holdfast: waiting: \(printable(text))")
 }
@@ -183,7 +183,7 @@ private struct LocalControl: Control {
     }
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
-        try await session.answer(request, tell: tell)
+        try await session.answer(request, report: report)
     }
 
     func close() async { await controller.close() }
@@ -206,7 +206,7 @@ private struct ServiceControl: Control {
             let patience = max(WaitOption.milliseconds, 5000)
             // Applications run these two subcommands for hours, so they must not occupy the connections that are
             // reserved for operators.
-            let isOperator = !["append", "replay"].contains(HoldfastTool.verb)
+            let isOperator = !["append", "replay"].contains(HoldfastTool.subcommand)
             let client = try ControlClient(in: place.socket, within: patience, isOperator: isOperator) {
                 () throws(HoldfastError) in
                 let reader = try StoreReader.open(place.store)
@@ -229,7 +229,7 @@ private struct ServiceControl: Control {
 
     func answer(_ request: ControlMessage) async throws(HoldfastError) -> ControlMessage {
         try await withTaskCancellationHandler {
-            await onQueue(queue) { () throws(HoldfastError) in try client.ask(request, tell: tell) }
+            await onQueue(queue) { () throws(HoldfastError) in try client.ask(request, report: report) }
         } onCancel: {
             client.end()
         }.get()

@@ -1,5 +1,5 @@
 /// The ranges of byte strings that are stored contiguously in a span.
-@usableFromInline package struct StringPlaces: Sendable {
+@usableFromInline package struct StringRanges: Sendable {
     /// How many strings there are.
     package let count: Int
     /// The offset of the first string in the span.

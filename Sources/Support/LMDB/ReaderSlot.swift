@@ -9,7 +9,7 @@ private import Glibc
 /// LMDB registers a reader under its PID, and considers it alive while the corresponding byte of the lock file is
 /// locked. Processes in two containers can have the same PID, and the second one could then not read. So this reader
 /// registers under a random number above the range of real PIDs.
-package final class ReaderPlace: Sendable {
+package final class ReaderSlot: Sendable {
     private let descriptor: CInt
     private let table: ReaderTable
     private let place: CInt

@@ -121,7 +121,7 @@ private func simulate(
     return outcome
 }
 
-@Suite("The pace of a replay", .throttled) struct ReplayPaceTests {
+@Suite("The pace of a replay", .throttled) struct CongestionControlTests {
     @Test(
         "a replay uses at least 80 % of a region's capacity within 30 seconds, and continues to do so",
         arguments: [20, 100, 1000, 20_000],
