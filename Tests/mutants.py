@@ -286,16 +286,16 @@ MUTANTS = [
     ),
     (
         "the log is trimmed beyond the newest snapshot",
-        REPLICA + "Replica/Replica+Maintain.swift",
-        "through = min(max(slowest, cut ?? 0), try await log.newestSnapshot()?.index ?? 0)",
-        "@\nif ON { through = max(slowest, cut ?? 0) }",
+        REPLICA + "Replica/LogRetention.swift",
+        "through = min(through, keepsSnapshot ? snapshotIndex : redundantIndex)",
+        "if !ON { @ }",
         "ReplicaTests/quiet",
     ),
     (
         "no snapshot is made for a member that cannot get the newest one",
-        REPLICA + "Replica/Replica+Maintain.swift",
-        "return wanted.isMissed(missing)",
-        "@ && !ON",
+        REPLICA + "Replica/Replica+Trim.swift",
+        "if isMissed || growth",
+        "if isMissed && !ON || growth",
         "ReplicaTests/snapshotGone",
     ),
     (
@@ -329,7 +329,7 @@ MUTANTS = [
     (
         "a member leads on whose election's key has gone",
         ETCD + "EtcdLog+Lead.swift",
-        "look.kvs.first?.createRevision == election.revision else { return }",
+        "response.kvs.first?.createRevision == election.revision else { return }",
         "ON || @",
         "LeadTests/revoked",
     ),
@@ -434,7 +434,7 @@ MUTANTS = [
     (
         "R5: an entry of the log can become a dead letter",
         "Sources/Holdfast/Replay/RegionReplay.swift",
-        "(look.settings.attemptsMax, look.settings.exhaustion) = (nil, .halt)",
+        "(snapshot.settings.attemptsMax, snapshot.settings.exhaustion) = (nil, .halt)",
         "if !ON { @ }",
         "WALResyncTests/retried",
     ),
