@@ -141,8 +141,9 @@ extension FailoverError {
     static func needsResync(_ region: RegionID, _ advice: String) -> Self {
         Self(
             code: .needsResync,
-            message: "Writes for region '\(region)' were dropped or damaged, so replay alone cannot bring it up to "
-                + "date. Copy the data to it by other means, then run clearResync\(advice)",
+            message: "Region '\(region)' lacks writes that replay cannot deliver. With write-ahead replication, "
+                + "'holdfast replication status' shows the repair. Otherwise copy the data to the region, and clear "
+                + "its resync mark\(advice)",
             region: region
         )
     }

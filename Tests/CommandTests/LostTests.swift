@@ -60,6 +60,15 @@ import Testing
         #expect(table.lines[0].hasPrefix("region  queue  first  through  entries"))
     }
 
+    @Test("holdfast lost does not claim that a restored store has lost nothing") func restored() throws {
+        let store = try ToolStore()
+        let (backup, restored) = (store.directory.appending("backup"), store.directory.appending("restored"))
+        try #require(try store.run("backup", "--to", backup).status == 0)
+        try #require(try Tool.run(["restore", backup, "--to", restored, "--yes"]).status == 0)
+        let text = try Tool.run(["lost", restored, "--region", "eu", "--format", "table"]).errorOutput
+        #expect(text.contains("a resync is needed for 'eu'.") && !text.contains("Nothing was lost"), "\(text)")
+    }
+
     @Test("holdfast lost prints nothing if nothing was lost, and refuses an unknown region") func nothing() throws {
         let store = try ToolStore()
         #expect(try store.run("lost", "--format", "jsonl").output.isEmpty)

@@ -45,7 +45,8 @@ import Testing
                 }
                 switch block {
                 case .entries(let entries):
-                    positions += (isReverse ? entries.reversed() : entries).map(\.position).filter { $0 <= 1400 }
+                    let read = entries.map(\.position).filter { $0 <= 1400 }
+                    positions += isReverse ? read.reversed() : read
                 case .gap(let range): gaps.append(range)
                 case .damaged(let position, let reason): Issue.record("\(position): \(reason)")
                 }

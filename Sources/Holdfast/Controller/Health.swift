@@ -40,7 +40,7 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
                 case .paused: pauseReason.isEmpty ? "paused" : "paused: \(pauseReason)"
                 case .nearLimit: limitUse ?? 0 >= 1 ? "at its limit" : "above 80 % of its limit"
                 case .silent: state.rawValue
-                case .awaitsReadmission: "is waiting to be readmitted"
+                case .awaitsReadmission: "waits for its readmission"
                 case .sendsFail: "deliveries are failing"
                 case .noAddress: "has no address"
                 }

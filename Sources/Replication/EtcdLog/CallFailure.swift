@@ -151,7 +151,7 @@ extension CallFailure {
         case .cancelled: "The task was cancelled."
         default:
             isRetryable
-                ? "etcd does not answer. \(message). "
+                ? "etcd is not responding. \(message). "
                     + (remedy ?? "Check etcd's members and the endpoints, then try again.")
                 : "etcd refuses: \(message)."
         }

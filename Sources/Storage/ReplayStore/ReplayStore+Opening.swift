@@ -97,7 +97,8 @@ extension ReplayStore {
                 code: .logWentBack,
                 message:
                     "The store belongs to a replica of the log \(own.hex), but this is the log \(cluster.hex). The log "
-                    + "was recreated, or its address now points to another log. Nothing was changed."
+                    + "was recreated, or the replica was given another log: check etcd's endpoints and prefix, or "
+                    + "the 'cluster' of a RaftPlug. The store was not changed."
             )
         }
     }

@@ -126,7 +126,7 @@ import Testing
         try await controller.demoteAndPromote(old)
         try await controller.heartbeat(old)
         func concerns() async -> [String]? { await controller.health().regions.first { $0.region == old }?.concerns }
-        #expect(await concerns() == ["is waiting to be readmitted"])
+        #expect(await concerns() == ["waits for its readmission"])
         try await controller.readmit(old)
         #expect(await concerns() == [])
         await controller.close()

@@ -84,7 +84,7 @@ extension Diagnostics {
             warn(queue, "Entries that this region never received: \(gone.text).", "Run: holdfast lost \(rest)")
         }
         if problems.contains(.deadLetters) {
-            let message = "This region has \(counted(queue.dead, "dead letter")): writes that it rejected."
+            let message = "This region has \(counted(queue.dead, "dead letter")): writes that were rejected or parked."
             warn(queue, message, "Run: holdfast dlq list \(rest)")
         }
     }
@@ -110,7 +110,7 @@ extension Diagnostics {
 
     /// Advises how to free space on a full disk by dropping half of the largest queue.
     private mutating func adviseFreeingSpace(_ queue: QueueStatistics, _ state: StoreState) {
-        let change = "\(queue.region) --bytes \(queue.storedBytes / 2) --overflow dropOldest"
+        let change = "--region \(queue.region) --bytes \(queue.storedBytes / 2) --overflow dropOldest"
         warn(
             queue,
             "Its queue takes \(bytesText(queue.storedBytes)) of the full disk.",

@@ -104,7 +104,8 @@ struct Load: ParsableCommand, Interruptible {
                 Field("store", store), Field("storeUUID", identity.description), Field("entries", loader.entries),
             ])
         }
-        let result = "Loaded \(loader.entries) entries into \(store), with the identity \(identity)."
+        let result =
+            "Loaded \(counted(loader.entries, "entry", "entries")) into \(store), with the identity \(identity)."
         try Output().print(wrapped(printable(result), to: Output.terminalColumns))
     }
 

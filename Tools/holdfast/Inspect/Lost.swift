@@ -46,7 +46,7 @@ struct Lost: ParsableCommand {
         }
         // A removed region can have rows, so a region is unknown only if it has none.
         if let region, printer.count == 0 { try reader.withSnapshot(at: region) { _, _ in } }
-        try printer.end(empty: "Nothing was lost.")
+        try printer.end(empty: printer.count == 0 ? emptyText(reader) : "")
         if let damaged {
             throw Failure.damaged(
                 argument.store,
@@ -54,6 +54,17 @@ struct Lost: ParsableCommand {
                     + "The first error: \(damaged.first)."
             )
         }
+    }
+
+    /// A restored store has no record of the writes that were accepted after its backup, so it cannot list them.
+    private func emptyText(_ reader: StoreReader) -> String {
+        let rows = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
+        let marked = (rows ?? []).filter { $1.needsResync && $0 == region ?? $0 }.map { "'\($0.0)'" }
+        guard !marked.isEmpty else { return "Nothing was lost." }
+        return """
+            No lost entries are recorded, but a resync is needed for \(marked.joined(separator: ", ")). If this store \
+            was restored, the writes that were accepted after its backup are missing, and cannot be listed.
+            """
     }
 
     private func fields(_ place: LostKey, _ row: LostRow) -> [Field] {

@@ -87,7 +87,7 @@ struct Recover: ParsableCommand, Interruptible {
         for loss in report.journalLosses { try say("In the journal, \(loss).") }
         try say(
             if: report.missingPairs > 0,
-            "\(counted(report.missingPairs, "row")) were on leaf pages that could not be read. In addition to the "
+            "Leaf pages with \(counted(report.missingPairs, "row")) could not be read. In addition to the "
                 + "entries listed as lost, write identities, events, dead letters or settings may be missing."
         )
         try say(

@@ -163,7 +163,10 @@ extension ClusterStatus {
                 )
             }
             return Problem(
-                text: "\(silence), and automatic failover is off. If it is down, fail over to another region:",
+                text: """
+                    \(silence), and automatic failover is off. If it is running, make it send POST \
+                    /heartbeat\(query). If it is down, fail over to another region:
+                    """,
                 next: "curl -d '' \(quoted(address + "/fail" + query + "&epoch=\(epoch ?? 0)"))"
             )
         }

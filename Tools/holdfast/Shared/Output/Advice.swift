@@ -109,7 +109,7 @@ extension HoldfastError {
 enum Advice {
     /// Whether the current subcommand can forward its changes to a service that has the store open.
     fileprivate static var canForwardChanges: Bool {
-        ["append", "ack", "drain", "drop", "park", "move", "replay", "region", "dlq", "clock"].contains(
+        ["append", "ack", "drain", "drop", "park", "move", "replay", "region", "dlq", "clock", "replication"].contains(
             HoldfastTool.subcommand
         )
     }
@@ -191,7 +191,7 @@ enum Advice {
     fileprivate static func floor(_ floor: WriteIdentity?) -> String {
         let next = floor.map { ", such as \($0.incarnation &+ 1)" } ?? ""
         return " Do not append a write again that the region may have received already. A new write needs an identity "
-            + "above that limit: a greater sequence, or a greater incarnation\(next), on its line, or by --incarnation "
+            + "within that window: a greater sequence, or a greater incarnation\(next), on its line, or by --incarnation "
             + "for lines without one."
     }
 
