@@ -8,9 +8,9 @@ struct History: ParsableCommand {
         abstract: "List the events in the store's history, oldest first.",
         discussion: """
             The history holds the most recent events, up to its configured capacity. Some events are kept for longer: \
-            the last 256 changes of the primary, the last 256 changes of a region's state, the last 256 configuration \
-            changes, and the last 128 uses of 'drop', 'park' and 'move'. Failovers and uses of these three subcommands \
-            are listed with their caller and reason. Works while another process has the store open.
+            the last 256 events each about the primary, about a region's state and about the configuration, and the \
+            last 128 uses of 'drop', 'park' and 'move'. A failover records two events. Failovers and uses of these \
+            three subcommands are listed with their caller and reason. Works while another process has the store open.
 
             Example:
               holdfast history ./store --region eu-west-1 --limit 20
