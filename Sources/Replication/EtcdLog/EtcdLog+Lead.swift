@@ -183,7 +183,11 @@ extension EtcdLog {
     /// Returns when the election's key was deleted or belongs to another election, or when the task is cancelled.
     private func waitForElectionEnd(_ election: Election) async {
         while !Task.isCancelled {
-            guard let response = try? await cluster.get(keys.leader, keysOnly: true, isUrgent: true) else { continue }
+            guard let response = try? await cluster.get(keys.leader, keysOnly: true, isUrgent: true) else {
+                // A permanent refusal returns at once, and would otherwise make this loop spin.
+                try? await Task.sleep(for: .milliseconds(100))
+                continue
+            }
             guard response.kvs.first?.createRevision == election.revision else { return }
             await leaderChanges(after: response.header.revision)
         }
