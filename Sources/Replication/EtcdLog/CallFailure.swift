@@ -14,7 +14,7 @@ struct CallFailure: Error {
         case unknown
     }
 
-    /// The cause of a failure, as far as the code must distinguish it.
+    /// The cause of a failure, limited to the cases that this module handles differently.
     enum Reason: Sendable {
         case compacted
         case noSpace
@@ -25,7 +25,7 @@ struct CallFailure: Error {
         case deadline
         /// No connection could be made.
         case unreachable
-        /// The connection failed, or the call on it.
+        /// The connection broke, or the gRPC call failed with a transport error instead of a response from etcd.
         case lost
         case cancelled
         case closed
@@ -42,7 +42,7 @@ struct CallFailure: Error {
 }
 
 extension CallFailure {
-    /// The log was closed before the request was sent.
+    /// The failure of a request that was not sent because the `EtcdLog` had been closed.
     static var closed: Self {
         Self(effect: .unsent, reason: .closed, isRetryable: false, message: "The log has been closed.")
     }
@@ -105,7 +105,7 @@ extension CallFailure {
     /// The same failure, marked as not retryable.
     var final: Self { Self(effect: effect, reason: reason, isRetryable: false, message: message) }
 
-    /// This failure with the message and the remedy of another one, which identifies the cause.
+    /// Returns a copy of this failure with the message and the remedy of `other`, which describes the cause better.
     func explained(by other: Self) -> Self {
         Self(effect: effect, reason: reason, isRetryable: isRetryable, message: other.message, remedy: other.remedy)
     }

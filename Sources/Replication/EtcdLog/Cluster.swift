@@ -52,7 +52,7 @@ final class Cluster: Sendable {
     var current: Connection { state.withLock { $0.members.current } }
     /// Whether ``close()`` was called.
     var isClosed: Bool { state.withLock { $0.isClosed } }
-    /// The highest revision in any response so far.
+    /// The highest etcd revision that any response has reported so far.
     var revisionSeen: Int64 { state.withLock { $0.revisionSeen } }
 
     /// Records the revision of a response, and refreshes the member list if that is due.
@@ -93,7 +93,7 @@ final class Cluster: Sendable {
         } catch let error as Unanswered {
             throw error
         } catch {
-            // The task was cancelled while it waited for its turn.
+            // The task was cancelled while it waited for the number of concurrent requests to fall below the limit.
             let failure = CallFailure(effect: .unsent, reason: .cancelled, isRetryable: false, message: "\(error)")
             throw Unanswered(last: failure, mayHaveLandedBefore: false)
         }
@@ -127,7 +127,8 @@ final class Cluster: Sendable {
             // Stop shortly before the deadline: another attempt would only time out, and hide the real error.
             let isOver = !failure.isRetryable || isClosed || Task.isCancelled || .now + pause >= deadline
             if isOver {
-                // The last attempt may have timed out before it ran into the real cause, so report an earlier one.
+                // A timeout or a lost connection does not show the cause, so report the diagnosis of an earlier attempt
+                // instead.
                 if failure.reason == .deadline || failure.reason == .lost, failure.remedy == nil, let explained {
                     failure = failure.explained(by: explained)
                 }
@@ -157,7 +158,7 @@ final class Cluster: Sendable {
             do {
                 return try await body(connection, Call(timeout: timeout, token: token, needsLeader: needsLeader))
             } catch let error as CallFailure where error.reason == .badToken {
-                // Without credentials, another attempt fails in the same way.
+                // Without credentials, no token can be obtained, so a retry would be rejected too.
                 guard let tokens else { throw error.final }
                 if let token { await tokens.forget(token) }
                 guard renewals > 0, error.isRetryable else { throw error }
@@ -166,7 +167,7 @@ final class Cluster: Sendable {
         }
     }
 
-    /// Reads the member list from etcd, and connects to the members that the endpoints do not name.
+    /// Reads the member list from etcd, and connects to the members that are not among the configured endpoints.
     ///
     /// An advertised address such as `localhost` can lead to a different cluster from here. A new member is therefore
     /// used only after it has responded with this cluster's ID.
@@ -215,10 +216,11 @@ struct Unanswered: Error {
     /// Whether any attempt may have been executed.
     var mayHaveLanded: Bool { mayHaveLandedBefore || last.effect == .unknown }
 
-    /// The error to throw for a read.
+    /// The error to throw if the failed request was a read, which is always `logUnavailable`.
     var ofRead: HoldfastError { last.unavailable }
 
-    /// The error to throw for a write.
+    /// The error to throw for a failed write: `outcomeUnknown` if it may have been executed, otherwise
+    /// `logUnavailable`.
     var ofWrite: HoldfastError {
         guard mayHaveLanded else { return last.unavailable }
         return HoldfastError(code: .outcomeUnknown, message: "The change may have been made: \(last.advice)")

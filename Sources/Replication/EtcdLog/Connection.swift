@@ -8,7 +8,7 @@ internal import SwiftProtobuf
 internal import Synchronization
 internal import Platform
 
-/// The gRPC client of one member.
+/// The gRPC connection to one member of the etcd cluster.
 ///
 /// The client connects on first use, and reconnects after a lost connection. If the member responds to no call for
 /// several seconds, the client is replaced with a new one, which also resolves the member's host name again.
@@ -17,7 +17,7 @@ final class Connection: Sendable {
 
     private struct Live: Sendable {
         let client: Client
-        /// Keeps the client connected.
+        /// The task that runs the client's connections until the client is shut down.
         let task: Task<Void, Never>
     }
 
@@ -93,7 +93,7 @@ final class Connection: Sendable {
         }
     }
 
-    /// Makes one call, and converts its error.
+    /// Makes one gRPC call, records whether the member responded, and converts a gRPC error to a ``CallFailure``.
     private func attempt<Result>(_ body: (Client, SentMark) async throws -> Result) async throws -> Result {
         let began = ContinuousClock.now
         let sent = SentMark()
@@ -162,7 +162,7 @@ final class Connection: Sendable {
             guard !state.isClosed else { throw CallFailure.closed }
             let client = Client(transport: try transport())
             let task = Task<Void, Never> {
-                // Each call reports the connection's error itself.
+                // Ignore the error: each gRPC call that it affects throws an error of its own.
                 do { try await client.runConnections() } catch {}
             }
             let live = Live(client: client, task: task)
@@ -185,8 +185,8 @@ final class Connection: Sendable {
                 // Proposals are already batched into entries, so coalescing flushes would only delay each message by
                 // 0.1 ms.
                 config.connection.flushCoalescing = nil
-                // Connect within a second to a member that comes back. The library's default of up to 2 minutes is
-                // meant for distant servers.
+                // Retry often enough to reconnect within a second after a member restarts. The library's default
+                // backoff of up to 2 minutes is meant for distant servers.
                 (config.backoff.initial, config.backoff.max) = (.milliseconds(50), .milliseconds(400))
                 config.http2.authority = tls?.serverName
                 config.channelDebuggingCallbacks.onCreateTCPConnection = SocketSetup().prepare
@@ -208,7 +208,7 @@ final class Connection: Sendable {
 /// The messages of a response stream.
 typealias Answers<Reply: Message> = RPCAsyncSequence<Reply, any Error>
 
-/// Whether a request has been handed to a connection.
+/// A flag that is set once a request has been handed to a connection, after which etcd may execute it.
 private final class SentMark: Sendable {
     private let flag = Atomic(false)
 
@@ -216,7 +216,7 @@ private final class SentMark: Sendable {
     func set() { flag.store(true, ordering: .releasing) }
 }
 
-/// The options of a call.
+/// The options of one gRPC call to a member of etcd.
 struct Call: Sendable {
     /// The time limit of the call; nil for a watch.
     var timeout: Duration?

@@ -8,9 +8,9 @@ internal import NIOSSL
 struct ConnectionFault: Sendable {
     /// The cause, as a sentence without its full stop; it names the endpoint.
     let cause: String
-    /// The next thing to do, as a sentence that names the options.
+    /// Advice for the operator, as a sentence that names the relevant settings or command-line options.
     let remedy: String
-    /// Whether the address is wrong or dead: not even a TCP connection was made.
+    /// Whether not even a TCP connection could be made, because the address is wrong or nothing responds there.
     let isUnreachable: Bool
 
     private static let clientPort =
@@ -23,7 +23,7 @@ struct ConnectionFault: Sendable {
     /// Finds the cause of an error; nil if the error says nothing about the connection.
     init?(_ error: RPCError, _ endpoint: Endpoint) {
         let causes = Array(sequence(first: error as any Error) { ($0 as? RPCError)?.cause }.prefix(8))
-        // The innermost cause is the most specific.
+        // In the chain of nested errors, the innermost one that is recognised is the most specific.
         guard let found = causes.compactMap({ Self.find($0, endpoint) }).last else { return nil }
         self = found
     }
@@ -115,7 +115,7 @@ struct ConnectionFault: Sendable {
         return Self("TLS with \(endpoint) fails: \(text)", "Check tls (--authority, --certificate, --key).")
     }
 
-    /// Recognises the messages of the gRPC library that have no typed cause.
+    /// Diagnoses an error of the gRPC library from its message, for errors that wrap no typed cause.
     private static func library(_ message: String, _ endpoint: Endpoint) -> Self? {
         if message.contains("Couldn't resolve address") {
             return Self(

@@ -2,7 +2,7 @@
 internal import RaftApply
 internal import ReplayStore
 
-/// An election, identified by the revision at which its key was created.
+/// One replica's period as the leader, identified by the etcd revision at which it created the key `leader`.
 ///
 /// The token of a ``Leadership`` is this revision.
 struct Election: Sendable {

@@ -1,7 +1,7 @@
 #if Etcd
 internal import ReplayStore
 
-/// A member's address.
+/// The host and port of one member of the etcd cluster.
 struct Endpoint: Sendable, Hashable, CustomStringConvertible {
     /// The form of the host, which determines how it is resolved.
     enum Kind: Sendable, Hashable {

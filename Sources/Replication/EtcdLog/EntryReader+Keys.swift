@@ -9,12 +9,12 @@ extension EntryReader {
     static let keysAtOnce: Int64 = 256
     /// The number of entries per request; 32 entries of the maximum size take 32 MiB, which fits in one response.
     private static let entriesAtOnce = 32
-    /// The size of a batch, in multiples of `entriesAtOnce`, as long as the entries are small.
+    /// How many requests of `entriesAtOnce` entries are combined into one batch while the entries are small.
     private static let requestsAtOnce = 4
     /// After a batch of more bytes than this, the next batch has only `entriesAtOnce` entries.
     private static let shortBytesMax = 4 << 20
 
-    /// An entry's key, from the list of keys.
+    /// A log entry whose key has been listed, but whose value has not been fetched yet.
     private struct Listed {
         let index: UInt64
         let key: Key
@@ -22,21 +22,21 @@ extension EntryReader {
         let place: Int
     }
 
-    /// Reads the entries from their keys, because etcd has compacted the revisions that a watch would need.
+    /// Reads the entries with range requests, because etcd has compacted the revisions that a watch would need.
     ///
     /// A trim records its last index before it deletes entries. If no trim has gone beyond the last delivered entry,
     /// all later entries still exist, each at its original revision. On return, all entries up to some revision are
     /// delivered, and a watch can continue from there.
     ///
-    /// - Returns: True if entries were deleted. Then ``LogDelivery/compacted(through:)`` was delivered, and the reader
-    ///   is done.
+    /// - Returns: True if a trim may have deleted undelivered entries. In that case,
+    ///   ``LogDelivery/compacted(through:)`` has been delivered, and the reader must stop.
     func readKeys() async throws -> Bool {
         let last = progress.withLock { $0.last }
         var found: [Listed] = []
         var place = 0
         var end: UInt64?
         try await log.cluster.pages(of: log.keys.entries, limit: Self.keysAtOnce, keysOnly: true) { page, header in
-            // Entries that are put after the first page was read are left to the watch.
+            // Skip entries that were written after the first page was read; the next watch delivers them.
             let limit = end ?? UInt64(max(header.revision, 0))
             end = limit
             for entry in page {
@@ -54,8 +54,9 @@ extension EntryReader {
             let next = rest.prefix(requests * Self.entriesAtOnce)
             rest = rest.dropFirst(next.count)
             guard let entries = try await fetch(next) else {
-                // Some entries have changed since the list was read: a trim deleted them, and a retry may have put one
-                // of them again. The trim recorded its index before that.
+                // Some entries have changed since their keys were listed: a trim deleted them, and a retried proposal
+                // may have written one of them again. A trim records its index before it deletes anything, so
+                // `hasBeenTrimmed` detects it.
                 return try await hasBeenTrimmed()
             }
             try await hand(entries)
@@ -78,8 +79,9 @@ extension EntryReader {
 
     /// Fetches the listed entries, in the order of the log; nil if one is missing or has another revision.
     ///
-    /// One read fetches adjacent keys: the keys of a session are adjacent, in the order of its commands. Transactions
-    /// are not used, because etcd refuses them while its space is used up, even those that only read.
+    /// Adjacent keys are fetched with one range request. That is the usual case, because the keys of one client session
+    /// are adjacent and in the order of its commands. Transactions are not used, because etcd refuses them while its
+    /// quota is exhausted, even those that only read.
     private func fetch(_ wanted: ArraySlice<Listed>) async throws -> [LogEntry]? {
         var runs: [[Listed]] = []
         for listed in wanted.sorted(by: { $0.place < $1.place }) {

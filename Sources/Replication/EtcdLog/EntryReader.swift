@@ -7,7 +7,7 @@ internal import RaftApply
 internal import ReplayStore
 internal import SwiftProtobuf
 
-/// Reads the log for one iterator.
+/// Reads the log's entries from etcd on behalf of one iterator of ``EtcdLog/entries(after:)``.
 ///
 /// It normally follows an etcd watch, and resumes after the last delivered entry whenever the watch fails. If etcd has
 /// compacted the revisions that the watch needs, it catches up by reading the entries' keys directly.
@@ -25,7 +25,7 @@ struct EntryReader: Sendable {
         var messages = 0
         /// Whether etcd denied permission for the previous watch; etcd also does so if the token has expired.
         var wasForbidden = false
-        /// The cluster ID in the first response.
+        /// The etcd cluster ID in the first response, which all later responses must match.
         var clusterID: UInt64?
     }
 
@@ -105,7 +105,8 @@ struct EntryReader: Sendable {
             )
         }
         let head = reply.kvs.first.map { UInt64(max($0.modRevision, 0)) } ?? 0
-        // Members' reports also advance the revision, so the revision alone cannot reveal that entries are missing.
+        // The replicas' status reports also advance etcd's revision, so a high revision does not prove that no entries
+        // are missing. Check the index of the last entry too.
         guard head >= before.entry else {
             throw Self.wentBack("the log ends at entry \(head), but entry \(before.entry) was read")
         }
@@ -164,8 +165,8 @@ struct EntryReader: Sendable {
 
     /// Delivers the entries of a watch until the watch ends.
     private func follow(_ messages: Answers<WireWatchResponse>) async throws -> Ending {
-        // Verify the first entry: a log that was restored or recreated has another entry at this index, even if it is
-        // longer.
+        // The watch starts by repeating the last delivered entry, so check that this entry is unchanged. A log that was
+        // restored or recreated has another entry at that index, even if it has grown past it since.
         var unverified = progress.withLock { $0.entry?.index == $0.last ? $0.entry : nil }
         for try await message in messages {
             progress.withLock { $0.messages += 1 }
@@ -235,7 +236,8 @@ struct EntryReader: Sendable {
             } catch let error as CallFailure {
                 return error
             }
-            // Fail only if the watch is behind in two consecutive checks: at the first, the entry may be in transit.
+            // Fail only if the watch lags behind the log in two consecutive checks. At the first check, the missing
+            // entry may still be in transit.
             let wasBehind = isBehind
             isBehind = head > last
             if wasBehind, isBehind, progress.withLock({ $0.messages }) == now, !handoff.isFull {

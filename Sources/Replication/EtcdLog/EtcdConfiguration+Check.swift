@@ -28,7 +28,7 @@ extension EtcdConfiguration {
         guard (tls?.certificatePath == nil) == (tls?.privateKeyPath == nil) else {
             throw .invalid(field: "tls", "A certificate and its private key go together; give both or neither.")
         }
-        // The library would report a bad file only at the first call.
+        // Load the TLS files now, because the gRPC library would report an unusable file only at the first request.
         guard let tls else { return }
         do {
             _ = try HTTP2ClientTransport.Posix(
@@ -42,7 +42,7 @@ extension EtcdConfiguration {
 }
 
 extension EtcdConfiguration.TLS {
-    /// Reads the files, for a new connection.
+    /// Reads the certificate and key files, and returns the TLS settings for a new connection.
     func security() throws -> HTTP2ClientTransport.Posix.TransportSecurity {
         var configuration = HTTP2ClientTransport.Posix.TransportSecurity.TLS.defaults
         if let authorityPath { configuration.trustRoots = .certificates(try Self.certificates(authorityPath)) }

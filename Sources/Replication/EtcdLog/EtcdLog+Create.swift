@@ -55,7 +55,8 @@ extension EtcdLog: NewLog {
         } catch {
             throw error.ofWrite
         }
-        // The transaction also fails if its own earlier attempt has succeeded.
+        // Check the stored identity instead of the transaction's result: the transaction's condition also fails if an
+        // earlier attempt of the same request has already created the log.
         guard try await existingIdentity() == identity else { throw taken }
     }
 

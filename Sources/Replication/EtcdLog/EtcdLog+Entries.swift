@@ -28,7 +28,7 @@ extension EtcdLog {
     }
 }
 
-/// The deliveries of a log; each iterator starts its own task, which ends with the iterator.
+/// The sequence of a log's entries; each iterator reads from etcd in its own task, which ends with the iterator.
 private struct EtcdEntries: AsyncSequence, Sendable {
     typealias Element = LogDelivery
 
@@ -72,7 +72,7 @@ extension LogDelivery {
     /// The limits on the entries and the bytes in a merged delivery.
     private static let (entriesMax, bytesMax) = (1024, 4 << 20)
 
-    /// Joins two deliveries; nil if one of them has no entries, or if the result would be too large.
+    /// Merges two batches of entries into one; nil if either delivery is `compacted`, or the result would be too large.
     fileprivate static func joined(_ earlier: Self, _ later: Self) -> Self? {
         guard case .entries(let first) = earlier, case .entries(let second) = later,
             first.count + second.count <= entriesMax,

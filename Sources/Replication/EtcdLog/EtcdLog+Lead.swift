@@ -62,10 +62,10 @@ extension EtcdLog {
         }
     }
 
-    /// Tries to win the election by creating its key; nil if another member was faster, or if the lease expired.
+    /// Tries to become the leader by creating the key `leader`; nil if another member was faster or the lease expired.
     private func stand(_ name: String) async throws -> Held? {
         let begun = ContinuousClock.now
-        // This process chooses the ID of the lease, so that a retry finds the lease of the first attempt.
+        // Choose the lease ID here instead of letting etcd choose it, so that a retry cannot create a second lease.
         let lease = Int64.random(in: 1...(.max))
         do throws(Unanswered) {
             try await grant(lease)
@@ -180,7 +180,7 @@ extension EtcdLog {
         }
     }
 
-    /// Returns when the election's key was deleted or belongs to another election, or when the task is cancelled.
+    /// Waits until the key `leader` is deleted or belongs to another election, or until the task is cancelled.
     private func waitForElectionEnd(_ election: Election) async {
         while !Task.isCancelled {
             guard let response = try? await cluster.get(keys.leader, keysOnly: true, isUrgent: true) else {
@@ -193,14 +193,14 @@ extension EtcdLog {
         }
     }
 
-    /// Returns when the election's key was put or deleted after a revision, or when the watch fails.
+    /// Waits until the key `leader` is written or deleted after `revision`, or until the watch fails or times out.
     private func leaderChanges(after revision: Int64) async {
         let connection = cluster.current
         let request = WireWatchRequest.with {
             $0.createRequest.key = Data(keys.leader.bytes)
             $0.createRequest.startRevision = revision + 1
         }
-        // The timeout also recovers from a watch that the member has silently dropped.
+        // The timeout makes the caller read the key again, even if the etcd member has silently dropped the watch.
         let timeout = Duration.seconds(cluster.configuration.leaseSeconds)
         do {
             try await cluster.attempt(connection, timeout, needsLeader: true) { connection, call in

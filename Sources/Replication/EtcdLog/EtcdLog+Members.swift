@@ -6,7 +6,7 @@ public import ReplayStore
 internal import SwiftProtobuf
 
 extension EtcdLog {
-    /// Publishes this member's report to the others.
+    /// Stores this member's status report in etcd, where the other members read it.
     ///
     /// The call costs one read and one transaction. An older report that was delayed in transit cannot overwrite this
     /// one.

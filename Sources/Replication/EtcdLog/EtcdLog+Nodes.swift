@@ -9,7 +9,7 @@ package struct NodeRecord: Codable, Sendable, Hashable {
     package var process: String
     /// The address of its HTTP API.
     package var address: String
-    /// The ID of a later process that has asked for the same name, and must exit.
+    /// The ID of a later process that tried to register under the same replica name, and must therefore exit.
     package var refused: String?
 
     package init(process: String, address: String, refused: String? = nil) {

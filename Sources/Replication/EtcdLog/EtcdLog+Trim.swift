@@ -41,7 +41,7 @@ extension EtcdLog {
         }
         do {
             try await delete(through: limit)
-            // `trimmed` was put at a later revision than `limit`, so this revision exists.
+            // Revision `limit + 1` exists, because the key `trimmed` was written at a later revision than `limit`.
             try await compact(at: limit + 1)
         } catch let error as Unanswered {
             throw error.ofWrite
@@ -53,12 +53,14 @@ extension EtcdLog {
     private func delete(through index: UInt64) async throws {
         let limit = Int64(clamping: index)
         try await cluster.pages(of: keys.entries, limit: Self.keysAtOnce, keysOnly: true) { page, _ in
-            // Adjacent keys are deleted together. Most keys of a session are adjacent.
+            // Delete each range of adjacent old keys in one transaction. Such ranges are common, because the keys of
+            // one client session are adjacent.
             for run in page.split(whereSeparator: { $0.modRevision > limit }) {
                 guard let first = run.first, let last = run.last else { continue }
                 let range = KeyRange(start: Key(bytes: Array(first.key)), end: Key(bytes: Array(last.key)).next)
                 guard try await !delete(range, limit) else { continue }
-                // A key was put between them since the page was read. Delete them one by one.
+                // A newer entry was written inside the range after the page was read, so delete the old keys one by
+                // one.
                 for entry in run {
                     let key = Key(bytes: Array(entry.key))
                     _ = try await delete(KeyRange(start: key, end: key.next), limit)

@@ -20,7 +20,7 @@ extension EtcdLog {
     package func checkWrites() async throws(HoldfastError) {
         let key = keys.writeTest
         let request = WireTxnRequest.with {
-            // No revision is negative.
+            // No key has a negative revision, so this condition is always false, and the put is never executed.
             $0.compare = [.created(key, at: -1)]
             $0.success = [.put(key, [])]
         }

@@ -20,7 +20,7 @@ internal import Platform
 public final class EtcdLog: ReplicatedLog {
     let cluster: Cluster
     let keys: LogKeys
-    /// The lease of a past leadership that could not be revoked because no member responded.
+    /// The ID of this process's last leader lease, if revoking it failed because etcd did not respond.
     let unrevoked = Lock<Int64?>(nil)
 
     /// Creates a log; it connects at the first call.
@@ -45,7 +45,7 @@ public final class EtcdLog: ReplicatedLog {
     public func identity() async throws(HoldfastError) -> LogIdentity {
         let drawn = SessionID(index: .random(in: 0...(.max)), nonce: .random(in: 0...(.max))).description
         let kept = try await update(keys.logID, isWrite: false) { current in current == nil ? Array(drawn.utf8) : nil }
-        // Another member may have written a value of any length. It identifies the log just as well.
+        // A stored value that is not 32 hexadecimal digits still identifies the log, so use its raw bytes.
         let id = SessionID(String(decoding: kept.value, as: UTF8.self))
         let bytes = id.map { Election.bytes($0.index) + Election.bytes($0.nonce) } ?? Array(kept.value.prefix(56))
         return LogIdentity(cluster: Election.bytes(kept.header.clusterID) + bytes, lastIndex: try await barrier())

@@ -10,7 +10,7 @@ struct EtcdLogging: Sendable {
 
     /// Logs a switch to another member, with rate limiting.
     ///
-    /// During an outage, each call tries several members per second.
+    /// The limit is needed because, during an outage, each request tries several members per second.
     func memberChanged(from old: Endpoint, to new: Endpoint, _ reason: String) {
         guard let heldBack = changes.admit() else { return }
         logger.info(

@@ -8,7 +8,7 @@ final class GreetingHandler: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
 
-    /// What is wrong with a server.
+    /// The reason why a server at a configured endpoint cannot be used as etcd.
     enum Failure: Error {
         case isSilent
         case speaksHTTP1

@@ -60,7 +60,7 @@ extension EtcdLog {
         )
     }
 
-    /// Reads one key with a linearizable read, and throws the errors of a read.
+    /// Reads one key linearizably, and throws `logUnavailable` if the request fails.
     func read(
         _ key: Key,
         keysOnly: Bool = false,
@@ -73,10 +73,10 @@ extension EtcdLog {
         }
     }
 
-    /// The highest index whose entries may have been deleted; 0 before the first trim.
+    /// Reads the index through which a trim may have deleted entries; 0 before the first trim.
     func trimmedIndex() async throws(Unanswered) -> UInt64 {
         guard let kept = try await cluster.get(keys.trimmed).kvs.first else { return 0 }
-        // If the value cannot be read, any entry may have been deleted.
+        // If the stored index cannot be parsed, assume that any entry may have been deleted.
         return UInt64(String(decoding: kept.value, as: UTF8.self), radix: 16) ?? .max
     }
 }

@@ -1,7 +1,7 @@
 #if Etcd
 internal import RaftApply
 
-/// The keys of a log, all below its prefix.
+/// The names of the etcd keys that one log uses, all of which begin with the configured prefix.
 ///
 /// The numbers of an entry's key are hexadecimal, with a fixed number of digits.
 ///
@@ -19,11 +19,11 @@ struct LogKeys: Sendable {
 
     init(prefix: String) { self.prefix = prefix }
 
-    /// Put with each entry: its `mod_revision` is the last entry's index.
+    /// The key that is written together with each entry, so that its `mod_revision` is the index of the last entry.
     var head: Key { key("head") }
-    /// The highest index whose entries may have been deleted.
+    /// The key that stores the index through which a trim may have deleted entries.
     var trimmed: Key { key("trimmed") }
-    /// Distinguishes this log from a recreated one with the same prefix.
+    /// The key that stores a random ID, which distinguishes this log from a recreated one with the same prefix.
     var logID: Key { key("log-id") }
     /// The newest snapshot's manifest.
     var snapshot: Key { key("snapshot") }
@@ -31,12 +31,13 @@ struct LogKeys: Sendable {
     var leader: Key { key("leader") }
     /// The key in the transactions that probe whether etcd accepts writes.
     var writeTest: Key { key("write-test") }
-    /// Put and deleted to raise etcd's revision.
+    /// A temporary key that is written only to advance etcd's revision while a log is being created from a store.
     var new: Key { key("new") }
     /// All keys of the log.
     var all: KeyRange {
         let start = Array(prefix.utf8)
-        // No byte of UTF-8 is 0xFF, so the last one can be incremented. etcd takes a zero byte as "no limit".
+        // The range ends at the prefix with its last byte incremented, which cannot overflow because UTF-8 has no byte
+        // 0xFF. For an empty prefix, use a zero byte, which etcd interprets as "no limit".
         guard let last = start.last else { return KeyRange(start: Key(bytes: [0]), end: Key(bytes: [0])) }
         return KeyRange(start: Key(bytes: start), end: Key(bytes: start.dropLast() + [last + 1]))
     }

@@ -8,7 +8,9 @@ struct Members: Sendable {
     private struct Member: Sendable {
         let connection: Connection
         let isConfigured: Bool
-        /// The value of the counter `failures` at this member's last failure; 0 if it has never failed.
+        /// The value of the counter `failures` at this member's last failure, which ranks the members for failover.
+        ///
+        /// A configured member that has never failed has 0.
         var failure = 0
         /// Whether the last failure was that no connection could be made.
         var isUnreachable = false
@@ -18,13 +20,13 @@ struct Members: Sendable {
     private static let refreshInterval = Duration.seconds(5)
     /// The maximum number of attempts to connect to a discovered address.
     ///
-    /// Some members can only be reached from their own network.
+    /// The attempts are limited because some members can only be reached from their own network.
     private static let triesMax = 5
 
     private(set) var current: Connection
     private var members: [Member]
     private var failures = 0
-    /// The number of attempts for each discovered address.
+    /// The number of attempts to connect to each address that was discovered through etcd's member list.
     private var tries: [Endpoint: Int] = [:]
     private var nextRefresh = ContinuousClock.now
 
@@ -76,7 +78,7 @@ struct Members: Sendable {
     }
 
     mutating func add(_ connection: Connection) {
-        // Rank it behind the configured members that have not failed recently.
+        // Treat the new member as if it had just failed, so that a failover tries the existing members first.
         members.append(Member(connection: connection, isConfigured: false, failure: failures))
     }
 }

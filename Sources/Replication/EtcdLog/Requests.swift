@@ -64,7 +64,7 @@ extension Cluster {
 }
 
 extension WireCompare {
-    /// Checks that a key was created at a revision; 0 means that the key must not exist.
+    /// A transaction condition that holds if `key` was created at `revision`; 0 means that the key must not exist.
     static func created(_ key: Key, at revision: Int64) -> Self {
         .with {
             $0.result = .equal
@@ -74,7 +74,7 @@ extension WireCompare {
         }
     }
 
-    /// Checks that a key was last put at a revision; 0 means that the key must not exist.
+    /// A transaction condition that holds if `key` was last written at `revision`; 0 means that it must not exist.
     static func modified(_ key: Key, at revision: Int64) -> Self {
         .with {
             $0.result = .equal

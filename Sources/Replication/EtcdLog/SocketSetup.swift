@@ -17,7 +17,7 @@ final class SocketSetup: Sendable {
 
     private let next = Lock(NIODeadline.now())
 
-    /// Adds the handlers, and sets the options; the connection begins afterwards.
+    /// Waits until the next connection attempt is allowed, then sets a new socket's connect timeout and handlers.
     func prepare(_ channel: any Channel) -> EventLoopFuture<Void> {
         let start = next.withLock { next in
             let start = max(next, NIODeadline.now())

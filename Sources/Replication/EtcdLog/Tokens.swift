@@ -15,7 +15,8 @@ actor Tokens {
         if let known { return known }
         let task = asking ?? Task { try await Self.ask(credentials, connection, timeout) }
         asking = task
-        // The shared task is never cancelled, so a cancelled caller cannot fail the others. Its timeout ends it.
+        // Concurrent callers share one authentication request. Its task is never cancelled, so that one cancelled
+        // caller cannot make the other callers fail; the request's timeout bounds the wait.
         let result = await task.result
         if asking == task {
             asking = nil
@@ -24,7 +25,7 @@ actor Tokens {
         do {
             return try result.get()
         } catch var failure as CallFailure {
-            // The request that needs the token has not been sent.
+            // Only the authentication failed. The caller's own request, which needs the token, was never sent.
             failure.effect = .unsent
             throw failure
         }
