@@ -16,7 +16,7 @@ private import StoreTools
 /// 4. The copy becomes the replica's current store.
 /// 5. The log is created. Until then, the replica refuses to start, because no log has its identity.
 package struct ClusterRestore: Sendable {
-    /// What the new cluster starts with.
+    /// A summary of the restored state with which the new cluster starts.
     package struct Outcome: Sendable {
         package let epoch: UInt64
         package let actingPrimary: RegionID
@@ -35,7 +35,10 @@ package struct ClusterRestore: Sendable {
 
         var isLocalStore: Bool { superblock.mode == .local && superblock.backedUp == nil }
 
-        /// A name that distinguishes copies of one store; a local store keeps it when it changes or is marked as moved.
+        /// A name for the source, by which a retry of the restore recognises it.
+        ///
+        /// The name of a backup or a replica includes a time, to distinguish copies of one store. The name of a local
+        /// store does not, so it stays the same when the store changes or is marked as moved.
         var name: String {
             let time = superblock.backedUp ?? machine.time
             return "\(superblock.store)" + (isLocalStore || movedTo != nil ? "" : " at \(time.milliseconds)")
@@ -43,7 +46,7 @@ package struct ClusterRestore: Sendable {
     }
 
     private static let record = "RESTORE"
-    /// The index of the state with which the log begins; no entry of any log has a lower one.
+    /// The log index that is assigned to the restored state; all entries of the new log get higher indices.
     private static let baseIndex: UInt64 = 1
 
     private let source: String
@@ -97,12 +100,13 @@ package struct ClusterRestore: Sendable {
             .clock
         let now = max(reading.wall, storeTime.now(reading.elapsed))
         var store = try directory.current()
-        // If the log of an earlier restore was lost, its identity must not be reused: other replicas still have its
-        // history.
+        // If this replica has applied entries but its log no longer exists, do not create a log with the same identity:
+        // other replicas may still have the state of the lost log.
         if existing == nil, let store, try Self.appliedIndex(directory.store(store)) != Self.baseIndex {
             throw directoryIsUsed
         }
-        // A local store that is not marked yet may have changed since an earlier attempt.
+        // Make the copy if there is none yet. Repeat it for a local store that is not yet marked as moved, because that
+        // store may have accepted writes since an earlier attempt.
         if existing == nil, store == nil || found.isLocalStore {
             let name = try directory.nextName()
             try copy(to: directory.store(name), identity, now: now, mayLackWrites: !moves)
@@ -130,7 +134,8 @@ package struct ClusterRestore: Sendable {
 
     private func copy(to path: String, _ identity: [UInt8], now: Timestamp, mayLackWrites: Bool) throws(HoldfastError) {
         var applied = RaftRows.Applied()
-        // The store may use every feature of this version, so older replicas must refuse it.
+        // The restored store may use every feature of this version, so record the newest command version, which makes
+        // replicas with an older program refuse the store.
         (applied.index, applied.version) = (Self.baseIndex, FailoverCommand.versionMax)
         (applied.time, applied.hasTime) = (now, true)
         var restoration = Restoration(FailoverStateMachine.storeID(of: identity), epochSeen: epochSeen ?? 0)
@@ -210,8 +215,8 @@ package struct ClusterRestore: Sendable {
                     + "byte limit first."
             )
         }
-        // A replica treats a gap that no operator's removal explains as local disk damage, and every replica would
-        // inherit this gap.
+        // Refuse a queue that lacks positions which no operator has removed. A replica treats such a gap as damage to
+        // its own disk and needs a snapshot, but every replica would have the same gap.
         let damaged = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) -> RegionID? in
             for (region, row) in try view.regionRows() where row.hasGaps {
                 var positions = row.entries

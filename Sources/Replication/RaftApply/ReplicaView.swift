@@ -2,7 +2,7 @@ public import RegionFailover
 internal import ReplayFormat
 public import ReplayStore
 
-/// The state of a replica at one index.
+/// The roles, states and queue statistics of a replica, all as of the same log index.
 public struct ReplicaView: Sendable, Hashable {
     /// The index of the last entry that the view reflects.
     public var index: UInt64

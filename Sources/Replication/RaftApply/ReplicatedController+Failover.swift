@@ -85,7 +85,8 @@ extension ReplicatedController: DeploymentController {
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> [FailoverEvent] {
         var configuration = configuration
-        // The command has no field for the first primary.
+        // The encoded command has no field for `firstPrimary`, so pass it as `local`, which a replicated deployment
+        // uses only to choose its first primary.
         configuration.local = configuration.firstPrimary ?? configuration.local
         try await prepare(for: configuration)
         return try await execute(.configure(configuration, limits: limits, force: force, ifEpoch: ifEpoch)).events

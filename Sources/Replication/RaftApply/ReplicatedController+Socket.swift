@@ -21,7 +21,7 @@ extension ReplicatedController {
         await server.close()
     }
 
-    /// The controller as a server uses it, which logs and counts the changes of the acting primary.
+    /// This controller as the target of a server's requests, with logging and counting of changes of the primary.
     package var target: any ControlTarget {
         var queues = ReplicatedQueues(self)
         queues.promoted = { _ in }

@@ -31,9 +31,10 @@ extension ReplicatedController {
         _ = try await execute(.raiseVersion(FailoverCommand.versionMax))
     }
 
-    /// Throws unless the log has reached `version`, because a member with an older program would stop at the command.
+    /// Throws `illegalTransition` unless the log's command version has been raised to at least `version`.
     ///
-    /// `lack` describes, for the error message, what the older rules do not allow.
+    /// Until then, a member may run an older program, which would stop at a command that it does not know. `lack`
+    /// describes, for the error message, what the older version does not allow.
     func requireNewRules(
         for attempt: String,
         of region: RegionID?,
@@ -54,14 +55,14 @@ extension ReplicatedController {
         throw error
     }
 
-    /// Throws if the log's rules do not allow a configuration.
+    /// Prepares the log for a `configure` command, and throws if the log's command version lacks the leases it needs.
     func prepare(for configuration: FailoverConfiguration) async throws(HoldfastError) {
         if replica.stateMachine.machine == nil { try await startWithNewestRules() }
         guard configuration.leaseMilliseconds != nil else { return }
         try await requireNewRules(for: "configure", of: nil, "there are no leases")
     }
 
-    /// Lets a new deployment start with the newest rules that all members know.
+    /// Raises the command version to the newest that all members support, if no deployment has been configured yet.
     private func startWithNewestRules() async throws(HoldfastError) {
         // The deployment may already exist in entries that this replica has not applied yet.
         try await replica.wait(for: .linearizable)

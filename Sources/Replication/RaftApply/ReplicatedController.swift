@@ -76,7 +76,7 @@ public final class ReplicatedController: Sendable {
         _ = try await execute(.setReplaySettings(region, settings))
     }
 
-    /// Makes every replica store its digest at one entry, and returns the index of that entry.
+    /// Makes every replica store a hash of its state at the same log entry, and returns the index of that entry.
     ///
     /// - Throws: `HoldfastError`: an error of the proposal, such as `outcomeUnknown`.
     @discardableResult

@@ -12,7 +12,10 @@ extension ReplicatedQueues: ControlTarget {
 
     func newest() async throws(HoldfastError) -> FailoverMachine { try await controller.machine(.linearizable) }
 
-    /// Whether the queue is presumably being replayed; only the leader sends, so this checks for `whileLeading` work.
+    /// Whether some replica is presumably delivering the region's queue.
+    ///
+    /// Only the leader delivers, and it may be another replica, so this checks whether `whileLeading` work is
+    /// configured.
     func isSent(_ region: RegionID) -> Bool {
         replica.whileLeading != nil && replica.stateMachine.version >= FailoverCommand.choosingVersion
     }

@@ -72,9 +72,10 @@ struct ReplicatedQueues: StoreQueues {
     }
 
     func heard(from region: RegionID) async {
-        // Record no heartbeat for the primary, but wake its replay: it may have a backlog too.
+        // A response from the primary does not count as its heartbeat, because it does not prove that the primary is
+        // serving clients. Still wake the primary's replay, because its queue may have a backlog too.
         guard region != machine?.actingPrimary else { return store.heartbeats.wake(region) }
-        // Ignore an error: the next delivery or probe tries again.
+        // Ignore an error: the next successful delivery or probe records another heartbeat.
         _ = try? await controller.heartbeat(region)
     }
 }

@@ -13,7 +13,7 @@ internal import ReplayStore
 /// would split into two groups that alternate. The next command therefore lingers briefly, until as many new calls have
 /// arrived as the previous command completed. A single caller never waits.
 final class SharedAppends: Sendable {
-    /// The parameters that all calls of a command must share.
+    /// The regions and the expected epoch of an append, which must be equal for all appends that share a command.
     struct Target: Hashable, Sendable {
         let regions: [RegionID]
         let ifEpoch: UInt64?
@@ -31,7 +31,9 @@ final class SharedAppends: Sendable {
     /// On a fast log, pipelining would only produce smaller batches at a higher cost. Between distant members, it
     /// reduces latency.
     private static let slowNanoseconds: UInt64 = 20_000_000
-    /// The maximum linger time; a linger also never exceeds the latency of the previous command.
+    /// The maximum time for which a command is delayed so that more appends can join it.
+    ///
+    /// The delay also never exceeds the latency of the previous command.
     private static let lingerNanosecondsMax: UInt64 = 5_000_000
     /// The limits on the bytes and the writes in a shared command; a larger call is sent alone.
     static let bytesMax = 256 << 10
@@ -40,11 +42,11 @@ final class SharedAppends: Sendable {
     fileprivate struct State: Sendable {
         var waiting: [SharedAppend] = []
         var underWay = 0
-        /// When the last command was sent.
+        /// When the last command was proposed, in nanoseconds of the monotonic clock.
         var sentAt: UInt64 = 0
-        /// The bytes and the writes of the calls that have come since.
+        /// The total size and the number of the writes that have arrived since the last command was proposed.
         var arrived = (bytes: 0, writes: 0)
-        /// The next command waits for this many calls, but only until this time.
+        /// The next command is delayed until `calls` appends are waiting, but not beyond the monotonic time `until`.
         var linger: (calls: Int, until: UInt64) = (0, 0)
     }
 
@@ -90,7 +92,7 @@ final class SharedAppends: Sendable {
         call.end(.failure(error))
     }
 
-    /// Proposes the next batch, unless it should linger or wait for a command in flight.
+    /// Proposes the waiting appends as one command, unless it should wait for more appends or for a command in flight.
     private func start() {
         let now = System.monotonicNanoseconds
         let calls = state.withLock { state -> [SharedAppend] in
@@ -102,7 +104,7 @@ final class SharedAppends: Sendable {
             return state.takeGroup(for: first.target)
         }
         guard !calls.isEmpty else { return }
-        // In a separate task, so that the cancellation of one caller does not cancel the others.
+        // Propose in a separate task, so that cancelling one caller does not cancel the appends of the other callers.
         Task.here {
             let outcome = await self.outcome(of: calls.flatMap(\.writes), calls[0].target)
             self.linger(for: calls.count, sentAt: now)
@@ -110,7 +112,7 @@ final class SharedAppends: Sendable {
         }
     }
 
-    /// Records that a command has completed, and lingers until its `count` callers append again or the time is up.
+    /// Records that a command has completed, and delays the next one briefly so that its `count` callers can join it.
     private func linger(for count: Int, sentAt: UInt64) {
         let now = System.monotonicNanoseconds
         let nanoseconds = min(Self.lingerNanosecondsMax, now - sentAt)
@@ -119,9 +121,9 @@ final class SharedAppends: Sendable {
             state.linger = (state.waiting.count + count, now + nanoseconds)
             return state.linger.calls
         }
-        // A full command does not linger.
+        // If the waiting appends already fill a command, propose it now instead of waiting for more to join it.
         start()
-        // If only one call is expected, it starts its command itself.
+        // A single expected append needs no timer, because it is proposed as soon as it arrives.
         guard expected > 1 else { return }
         Task {
             try? await Task.sleep(for: .nanoseconds(nanoseconds), clock: .suspending)
@@ -173,7 +175,7 @@ extension SharedAppends.State {
     }
 }
 
-/// One call that waits for its outcome.
+/// One call of `append` that is waiting for the outcome of the command that carries its writes.
 private final class SharedAppend: Sendable {
     let writes: [OutstandingWrite]
     let target: SharedAppends.Target
@@ -200,7 +202,7 @@ private final class SharedAppend: Sendable {
 }
 
 extension HoldfastError {
-    /// Whether the writes of one call can cause this error, so that the other calls may succeed without them.
+    /// Whether a single append in a shared command can cause this error, so that the other appends may succeed alone.
     fileprivate var isOfOneCall: Bool {
         [.full, .tooLarge, .identityConflict, .identityBelowFloor].contains(code)
     }

@@ -6,10 +6,12 @@ internal import StoreTools
 ///
 /// Use the directory only for snapshots. A store belongs on a local disk.
 public struct DirectoryTransport: SnapshotTransport {
-    /// The directory, the same on every member.
+    /// The path of the shared directory, which must lead to the same files on every member.
     public let path: String
 
-    /// How many of its own snapshots a member keeps; with 2, a snapshot that is being fetched is not deleted at once.
+    /// The number of its own snapshots that a member keeps.
+    ///
+    /// Keeping two lets another member finish fetching the previous snapshot after a new one has been offered.
     private static let kept = 2
     private static let suffix = ".snapshot"
 

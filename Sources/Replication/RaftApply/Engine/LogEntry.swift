@@ -19,7 +19,7 @@ public struct LogEntry: Sendable, Hashable {
     }
 }
 
-/// The last entry whose effects are in a store.
+/// The index and term of the last log entry that a store has applied.
 public struct AppliedPosition: Sendable, Hashable {
     /// The index of the entry; 0 if nothing has been applied.
     public var index: UInt64
@@ -41,7 +41,7 @@ public struct AppliedPosition: Sendable, Hashable {
 /// A session is opened by a log entry, and the index of that entry is part of its identity. An evicted session can
 /// therefore never be recreated, however late a duplicate of one of its commands arrives.
 public struct SessionID: Sendable, Hashable, Comparable, CustomStringConvertible {
-    /// The index of the entry that opened it; 0 in the proposal that opens one.
+    /// The index of the log entry that opened the session; 0 in the proposal that opens a session.
     public var index: UInt64
     /// A random number by which the client recognises its own session.
     public var nonce: UInt64
@@ -52,10 +52,10 @@ public struct SessionID: Sendable, Hashable, Comparable, CustomStringConvertible
         self.nonce = nonce
     }
 
-    /// 32 hexadecimal digits.
+    /// The index followed by the nonce, as 32 hexadecimal digits.
     public var description: String { hexadecimal(index) + hexadecimal(nonce) }
 
-    /// Parses the 32 digits; nil if the text has another form.
+    /// Parses the 32 hexadecimal digits of ``description``; nil if the text has another form.
     public init?(_ text: String) {
         guard text.utf8.count == 32, let index = UInt64(text.prefix(16), radix: 16),
             let nonce = UInt64(text.suffix(16), radix: 16)

@@ -2,7 +2,7 @@ package import ReplayStore
 
 /// A replicated log that can be created with the state of a store, instead of an empty one.
 package protocol NewLog: Sendable {
-    /// Where the log is, for messages.
+    /// A description of the log's location, such as etcd's endpoints and the key prefix, for use in messages.
     var name: String { get }
 
     /// The identity of the log; nil if it does not exist yet.
@@ -17,6 +17,6 @@ package protocol NewLog: Sendable {
     ///
     /// `first` becomes the log's first entry, and must get an index above `index`.
     ///
-    /// - Throws: `HoldfastError` with `alreadyExists` if another log has taken the place meanwhile.
+    /// - Throws: `HoldfastError` with `alreadyExists` if another log has been created at this location meanwhile.
     func create(_ identity: [UInt8], trimmedThrough index: UInt64, first: CommandEnvelope) async throws(HoldfastError)
 }

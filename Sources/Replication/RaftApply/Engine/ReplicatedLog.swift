@@ -72,15 +72,15 @@ extension ConsensusEngine {
     }
 }
 
-/// A member's report to the others.
+/// The status that each replica publishes regularly to the other members: its progress, digest and disk space.
 public struct MemberReport: Sendable, Hashable, Codable {
     /// The member's name, which is stable across restarts: 1 to 63 characters from `A-Z a-z 0-9 . _ -`.
     public var member: String
     /// The last index whose effects are durable on the member's disk.
     public var syncedIndex: UInt64
-    /// The index of its last digest; 0 before the first.
+    /// The log index at which the member last stored a digest of its state; 0 if it has stored none.
     public var digestIndex: UInt64
-    /// That digest, which covers the state before the entry at ``digestIndex``.
+    /// The hash of the member's state just before the entry at ``digestIndex``, which is compared to detect divergence.
     public var digest: String
     /// When the report was made, in milliseconds of the log's time.
     public var at: Int64
@@ -133,13 +133,15 @@ public enum ReplicationLimits {
     ///
     /// Opening one more evicts the least recently used session.
     public static let sessionsMax = 1024
-    /// The maximum total size of the staged parts of incomplete commands: 256 MiB.
+    /// The maximum total size of the parts that replicas store while they await the rest of split commands: 256 MiB.
     public static let stagedBytesMax = 256 << 20
-    /// The maximum number of stored digests: 64.
+    /// The maximum number of state digests that a replica keeps for comparison with other members: 64.
     public static let digestsMax = 64
-    /// The distance between two digests, in indices of the log: 1,024.
+    /// The number of log indices after which the leader makes all replicas store another state digest: 1,024.
     public static let digestInterval: UInt64 = 1024
-    /// How far a command may move the log's time ahead of the elapsed time: 60 s, in milliseconds.
+    /// How far a command's timestamp may be ahead of the expected time: 60 s, in milliseconds.
+    ///
+    /// The expected time is the latest timestamp in the log plus the time since the proposer last applied an entry.
     public static let clockStepMilliseconds: Int64 = 60_000
 }
 
@@ -202,7 +204,7 @@ public struct LogIdentity: Sendable, Hashable {
     }
 }
 
-/// One element of the entries that a log delivers.
+/// What a reader of the log receives next: a batch of entries, or a notice that needed entries have been deleted.
 public enum LogDelivery: Sendable, Hashable {
     /// Entries in order, at least one.
     case entries([LogEntry])

@@ -6,7 +6,7 @@ public struct SnapshotManifest: Sendable, Hashable, Codable {
     public var cluster: String
     /// The index of the last entry whose effects are in the snapshot.
     public var index: UInt64
-    /// The term of that entry; 0 if the engine does not provide it.
+    /// The Raft term of the entry at ``index``; 0 if the engine does not provide it.
     public var term: UInt64
     /// The digest of the state, as ``OnDiskStateMachine/digest()`` gives it.
     public var digest: String

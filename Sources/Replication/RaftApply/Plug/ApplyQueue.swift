@@ -6,7 +6,7 @@ final class ApplyQueue: Sendable {
     /// What the replica must do next.
     enum Step: Sendable {
         case apply([LogEntry])
-        /// Resume the waiting caller, pass it a continuation, and apply nothing until it resumes that continuation.
+        /// Pause the apply loop, by handing the caller of `pause()` a continuation that it resumes to end the pause.
         case pause(CheckedContinuation<CheckedContinuation<Void, Never>?, Never>)
     }
 
@@ -33,7 +33,7 @@ final class ApplyQueue: Sendable {
             return .apply(batch)
         }
 
-        /// The number of engine threads to wake, because there is room again.
+        /// Returns the number of blocked engine threads to wake, and resets the count; 0 while the queue is still full.
         mutating func takeBlocked() -> Int {
             guard bytes < ApplyQueue.bytesMax else { return 0 }
             defer { blocked = 0 }
@@ -57,7 +57,8 @@ final class ApplyQueue: Sendable {
         while true {
             let isBlocked = state.withLock { state in
                 state.last = max(state.last, entry.index)
-                // Dropping the entry is safe: once the queue has ended, every snapshot fails, so the engine keeps it.
+                // Dropping the entry is safe: once the queue has ended, every snapshot fails, so the engine never
+                // truncates the entry from its log.
                 guard !state.isEnded else { return false }
                 guard state.bytes < Self.bytesMax else {
                     state.blocked += 1
@@ -85,7 +86,7 @@ final class ApplyQueue: Sendable {
         }
     }
 
-    /// Gives the next step to the replica, if it waits for one.
+    /// Resumes the apply loop with the next batch or pause request, if the loop is waiting in `next()`.
     private func wake() {
         let (reader, step) = state.withLock { state -> (CheckedContinuation<Step?, Never>?, Step?) in
             guard let reader = state.reader, let step = state.next() else { return (nil, nil) }
@@ -95,7 +96,7 @@ final class ApplyQueue: Sendable {
         reader?.resume(returning: step)
     }
 
-    /// Waits for the next step; returns nil once the queue has ended.
+    /// Waits for the next batch of entries or pause request; returns nil once the queue has ended.
     func next() async -> Step? {
         await withTaskCancellationHandler {
             await withCheckedContinuation { reader in

@@ -23,7 +23,8 @@ extension Replica {
     private func end(_ session: SessionID) async throws(HoldfastError) {
         let id = ProposalID(session: session, sequence: 1)
         do throws(HoldfastError) {
-            // Raising the low-water mark to its maximum expires every command of the session, including this one.
+            // The command only serves to raise the session's low-water mark, `respondedBelow`, to its maximum. That
+            // expires every command of the session, including this one, so `sessionExpired` means success.
             _ = try await send(CommandEnvelope.checkDigest, [], id, .max, nil)
         } catch {
             if error.code != .sessionExpired { throw error }

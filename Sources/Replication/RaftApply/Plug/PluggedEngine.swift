@@ -17,7 +17,9 @@ final class PluggedEngine: ConsensusEngine {
         var propose: @Sendable ([UInt8]) async throws -> Void
     }
 
-    /// A control entry; later versions may add other kinds, which this version ignores.
+    /// A log entry that coordinates the members instead of changing the state machine.
+    ///
+    /// Later versions may add other kinds, which this version ignores.
     private enum Note: Codable {
         /// A no-op whose index serves as the barrier for a linearizable read; the random number makes it unique.
         case read(UInt64)
@@ -34,7 +36,7 @@ final class PluggedEngine: ConsensusEngine {
         var leader: (process: UInt64, at: Int64)
         /// This process's proposals that the engine has not delivered yet, keyed by the hash of their bytes.
         var expected: [Hash128: AsyncStream<Answer>.Continuation] = [:]
-        /// When `hasten` last proposed a no-op.
+        /// When `forceCommit` last proposed a no-op, in milliseconds of the monotonic clock.
         var commitForcedAt: Int64 = 0
     }
 
@@ -46,7 +48,9 @@ final class PluggedEngine: ConsensusEngine {
     private static let claimRounds: Int64 = 5
 
     let handed = ApplyQueue()
-    /// The index of the first command, if the member was empty then and has restored no snapshot since.
+    /// The log index of the first command that this member received, if it started with an empty store.
+    ///
+    /// It is reset to nil when a snapshot is restored. `checkBegin` uses it to detect that earlier entries are missing.
     let begin = Lock<UInt64?>(nil)
     private let stateMachine: FailoverStateMachine
     private let options: ReplicaOptions
@@ -56,7 +60,8 @@ final class PluggedEngine: ConsensusEngine {
 
     init(_ stateMachine: FailoverStateMachine, _ options: ReplicaOptions, _ source: any TimeSource) {
         (self.stateMachine, self.options, self.source) = (stateMachine, options, source)
-        // Another member may already be the leader, so wait for one claim period before campaigning.
+        // Another member may already be the leader, so begin as if an unknown process had just claimed the leadership.
+        // This member then campaigns only if that claim expires without being renewed.
         state = Lock(State(leader: (0, source.elapsedMilliseconds)))
     }
 
@@ -144,7 +149,7 @@ final class PluggedEngine: ConsensusEngine {
         var pause: Int64 = 5
         while (try? await source.sleep(milliseconds: pause)) != nil, isMissing() {
             let isDue = state.withLock { state in
-                // One no-op serves all waiting calls.
+                // One no-op flushes the commit index for all waiting callers, so propose at most one every 5 ms.
                 let now = source.elapsedMilliseconds
                 guard now - state.commitForcedAt >= 5 else { return false }
                 state.commitForcedAt = now
@@ -189,7 +194,7 @@ final class PluggedEngine: ConsensusEngine {
         HoldfastError(code: code, message: "The engine: \(what).")
     }
 
-    /// Resumes the callers that proposed these entries with the index of their entry.
+    /// Gives each caller that is waiting for one of these entries the log index at which its entry was committed.
     func answer(_ entries: [LogEntry]) {
         guard state.withLock({ !$0.expected.isEmpty }) else { return }
         for entry in entries {
@@ -202,7 +207,7 @@ final class PluggedEngine: ConsensusEngine {
 
     static func isNote(_ entry: LogEntry) -> Bool { entry.command.first == 0 }
 
-    /// Processes a note that the engine has delivered.
+    /// Applies a control entry, such as a member's report or a leadership claim, to this member's in-memory state.
     func take(_ entry: LogEntry) {
         guard let note = try? JSONDecoder().decode(Note.self, from: Data(entry.command.dropFirst())) else { return }
         let now = source.elapsedMilliseconds
@@ -241,10 +246,10 @@ final class PluggedEngine: ConsensusEngine {
         return age > Self.claimRounds * options.maintenanceMilliseconds
     }
 
-    /// Claims the leadership through the log, unless the engine reports its own leader.
+    /// Proposes a claim to the leadership, unless the application has supplied the engine's own `isLeading` check.
     private func claim() async {
         guard state.withLock({ $0.connection?.isLeading == nil }) else { return }
-        // After a failed claim, the next round claims again.
+        // Ignore a failure: the loops in `lead(as:_:)` repeat the claim.
         _ = try? await send(.lead(process))
     }
 

@@ -55,7 +55,7 @@ public final class RaftPlug: Sendable {
         let replica = Replica(stateMachine, engine, .callbacks(engine), options, work, time)
         (self.engine, self.replica) = (engine, replica)
         running = Task(executorPreference: HandedExecutor { thread.async(execute: $0) }) {
-            // The error is also in `stateMachine.failure`, and every call throws it.
+            // Ignore the error here: it is also stored in `stateMachine.failure`, from which later calls throw it.
             try? await replica.run()
         }
     }
@@ -125,7 +125,8 @@ public final class RaftPlug: Sendable {
                 try FileSystem.rename(scratch, to: path)
                 try FileSystem.syncDirectory(FileSystem.parent(of: path))
             }
-            // The engine will not redeliver these entries, and some of them may still be in memory only.
+            // The engine will not redeliver the entries that the snapshot covers, so make them durable in the live
+            // store too; some of them may still be in memory only.
             _ = try await stateMachine.sync()
         }
     }
@@ -203,7 +204,8 @@ public final class RaftPlug: Sendable {
         await replica.stateMachine.close()
     }
 
-    /// Waits until every delivered entry is applied, and pauses the apply loop until the result is resumed.
+    /// Waits until every delivered entry is applied, then pauses the apply loop until the caller resumes the returned
+    /// continuation.
     private func pause() async throws(HoldfastError) -> CheckedContinuation<Void, Never> {
         if let pause = await engine.handed.pause() { return pause }
         throw replica.stateMachine.failure

@@ -25,7 +25,7 @@ extension Replica {
 
     private func take(_ entries: [LogEntry], of engine: PluggedEngine) async throws(HoldfastError) {
         engine.answer(entries)
-        // Empty entries are internal to the engine.
+        // Skip empty entries, which are internal to the engine, and control entries (notes), which are handled below.
         let commands = entries.filter { !$0.command.isEmpty && !PluggedEngine.isNote($0) }
         if let first = commands.first {
             if stateMachine.applied.index == 0 { engine.begin.withLock { $0 = first.index } }

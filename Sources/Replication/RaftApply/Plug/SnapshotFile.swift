@@ -9,7 +9,7 @@ internal import ReplayStore
 /// The file consists of the store's data file, this value as JSON, and the length of the JSON in 8 bytes.
 struct SnapshotFile: Codable {
     var manifest: SnapshotManifest
-    /// The name of the source store in the directory of the member that wrote the snapshot.
+    /// The name of the store from which the snapshot was taken, such as `store-1`, in its member's replica directory.
     var store: String
     /// Whether the snapshot is installed even over a newer state.
     var isRollback = false

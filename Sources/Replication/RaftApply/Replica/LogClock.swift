@@ -2,9 +2,10 @@ internal import Holdfast
 internal import Platform
 internal import RegionFailover
 
-/// The clock for proposals: the log's time, plus the time that has passed here since the last applied entry.
+/// The clock that timestamps proposals: the latest timestamp in the log, plus the time since the last applied entry.
 ///
-/// If the wall clock is ahead, this clock follows it, but by no more than one command may advance the log's time.
+/// If the wall clock is later than that, this clock moves towards it, but only by a step that the replicas accept in
+/// one command: see `ReplicationLimits.clockStepMilliseconds`.
 final class LogClock: Sendable {
     let source: any TimeSource
     private let last: Lock<(time: Timestamp, elapsed: Int64)>
@@ -26,9 +27,10 @@ final class LogClock: Sendable {
         let elapsed = max(0, source.elapsedMilliseconds - since)
         let passed = time.advanced(by: elapsed)
         let wall = Timestamp(milliseconds: source.wallMilliseconds)
-        // The first command sets the log's time.
+        // The log has no timestamp before its first command, so that command uses the wall clock.
         guard time.milliseconds != 0 else { return (wall, elapsed) }
-        // Use only half of the allowed step, as a margin for concurrent proposals of other members.
+        // Move towards the wall clock by at most half of the step that replicas accept in one command. The other half
+        // is a margin for concurrent proposals of other members.
         let most = passed.advanced(by: ReplicationLimits.clockStepMilliseconds / 2)
         return (max(passed, min(wall, most)), elapsed)
     }

@@ -13,7 +13,7 @@ struct LogRetention: Sendable {
 
     /// The cap on the bytes that the log retains because of ``ReplicaOptions/logRetainedEntries``.
     private static let retainedEntriesBytesMax: UInt64 = 64 << 20
-    /// A snapshot below this size costs too little to matter.
+    /// The size in bytes below which a snapshot is so cheap that it does not lengthen the interval between snapshots.
     private static let smallBytes: UInt64 = 1 << 20
 
     var snapshotIndex: UInt64 { snapshot?.index ?? 0 }
@@ -32,7 +32,8 @@ struct LogRetention: Sendable {
     /// Whether to publish a snapshot now, given that it would have a size of `liveBytes`.
     func isSnapshotDue(_ growth: LogGrowth, liveBytes: UInt64) -> Bool {
         let published = snapshot?.bytes ?? 0
-        // A backlog has drained, and only a newer snapshot frees the space of the old one.
+        // The store has shrunk to less than half the size of the published snapshot, as it does when a backlog has been
+        // delivered. Publish a new snapshot, so that the large one can be deleted.
         if published > 2 * liveBytes + 4 * Self.smallBytes { return true }
         let size = min(published, liveBytes)
         let interval = max(options.snapshotEveryBytes, size > Self.smallBytes ? size : 0)
@@ -44,9 +45,11 @@ struct LogRetention: Sendable {
     func trimIndex(_ growth: LogGrowth) -> UInt64? {
         guard var through = members.map(\.syncedIndex).min() else { return nil }
         if hasTransport {
-            // A member that is further behind than this must take a snapshot.
+            // Keep at most `logRetainedBytes` for lagging members. A member that is further behind must install a
+            // snapshot.
             through = max(through, growth.index(atMost: options.logRetainedBytes) ?? 0)
-            // An empty replica takes the newest snapshot, and then reads the entries after it.
+            // Keep the entries after the newest snapshot, which an empty replica needs after installing it. If they are
+            // too large or already incomplete, trim those that a snapshot or two members have stored.
             let keepsSnapshot =
                 snapshotIndex >= growth.trimmedThrough && growth.bytes(after: snapshotIndex) <= logBytesMax
             through = min(through, keepsSnapshot ? snapshotIndex : redundantIndex)
@@ -61,7 +64,7 @@ struct LogRetention: Sendable {
 
 /// How the log has grown since this replica started: the indices of its entries, and their sizes.
 struct LogGrowth: Sendable {
-    /// The entries that were not trimmed, each with the total of bytes up to and including it.
+    /// The index of each untrimmed entry, with the cumulative size in bytes of all entries up to and including it.
     private var entries: [(index: UInt64, bytes: UInt64)] = []
     private var bytes: UInt64 = 0
     private var bytesAtSnapshot: UInt64 = 0
@@ -78,7 +81,7 @@ struct LogGrowth: Sendable {
         }
     }
 
-    /// The bytes of the entries above an index that were not trimmed.
+    /// The total size in bytes of the untrimmed entries after `index`.
     func bytes(after index: UInt64) -> UInt64 { bytes - (entries.last { $0.index <= index }?.bytes ?? bytesTrimmed) }
 
     mutating func snapshotTaken() { bytesAtSnapshot = bytes }

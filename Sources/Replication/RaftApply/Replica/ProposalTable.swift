@@ -7,7 +7,8 @@ final class ProposalTable: Sendable {
     /// How the wait for a proposal ended.
     enum Answer: Sendable {
         case outcome(ProposalOutcome)
-        /// The replica has missed the outcome: propose the command again.
+        /// The replica may have applied the command without delivering its outcome, so the caller must propose it
+        /// again.
         case again
         /// The replica has stopped, with an error or without.
         case ended(HoldfastError?)
@@ -44,7 +45,7 @@ final class ProposalTable: Sendable {
         bytesMax = options.windowBytesMax
     }
 
-    /// Reserves room for a proposal of this size; false if there is none.
+    /// Counts a proposal of `bytes` bytes as in flight; returns false if that would exceed the limit on count or size.
     func enter(_ bytes: Int) -> Bool {
         state.withLock { state in
             guard state.entries < entriesMax, state.entries == 0 || state.bytes + bytes <= bytesMax else {
@@ -88,7 +89,7 @@ final class ProposalTable: Sendable {
         waiter?.resume(returning: .outcome(entry.outcome))
     }
 
-    /// Makes all waiting callers propose again.
+    /// Ends all waits with `again`, so that the callers propose their commands again.
     func askAgain() { finish(.again) }
 
     /// Ends all waits, because the replica applies nothing more.

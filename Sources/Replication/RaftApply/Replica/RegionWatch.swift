@@ -7,12 +7,12 @@ internal import RegionFailover
 /// this machine stalled, every region's silence restarts from zero. An outage of the log therefore does not make
 /// healthy regions suspect.
 struct RegionWatch {
-    /// When a member last reported to the log, as of the last call of `look`.
+    /// When any member last reported the regions' silences to the log, as of the last call of `look`.
     private var reportedAt: Timestamp?
-    /// The end of the last gap; earlier silence does not count.
+    /// When the last gap in the members' reports ended; a region's silence before that time does not count.
     private var gapEnd: Timestamp?
 
-    /// Returns the silences that are due to be reported to the log.
+    /// Returns how long each region has gone without a heartbeat, if this member should report that to the log now.
     ///
     /// A report always covers all regions. Otherwise, if it reached the log late, the delay would count as silence for
     /// the regions that it omits.
@@ -38,26 +38,29 @@ struct RegionWatch {
             let known = max(0, now.milliseconds(since: status.lastSeen))
             let sinceGap = gapEnd.map { max(0, now.milliseconds(since: $0)) } ?? .max
             let silence = min(known, heard[status.region] ?? .max, sinceGap)
-            // Ignore small differences between the members' clocks.
+            // This member has news if it measures a shorter silence than the log shows. Ignore a small difference,
+            // which may be due to clock skew between the members.
             let isNews = known - silence > suspectAfter / 100
             isDue = isDue || isNews && known >= suspectAfter / 4
             let isLive = status.state == .healthy || status.state == .recovering
             isDue = isDue || isLeading && isLive && silence >= suspectAfter
-            // Without a newer heartbeat, overstate the silence, which has no effect on the state. An exact value would
-            // be stale when it reached the log, and each report would shorten the silence by its own latency.
+            // If this member has no newer heartbeat than the log, overstate the silence, so that the region's last-seen
+            // time stays unchanged. An exact value would be stale when it reached the log, and each report would move
+            // the last-seen time forward by its own latency.
             let reported = isNews ? silence : silence + suspectAfter / 8
             return FailoverCommand.RegionSilence(
                 status.region,
                 milliseconds: isLeading ? reported : min(reported, suspectAfter - 1)
             )
         }
-        // After a gap, the leader reports first.
+        // While there is a gap in the reports, only the leader may report; the other members wait until it has.
         return isDue && (isLeading || !isInGap) ? silences : nil
     }
 
     /// Detects gaps in which no member could report to the log; returns true during a gap.
     ///
-    /// A delayed report may have ended the gap before this call.
+    /// A gap is also detected in retrospect, from the time between two reports, because a delayed report may have ended
+    /// it since the previous call.
     private mutating func noteGaps(
         _ lastReported: Timestamp?,
         _ sinceReport: Int64,

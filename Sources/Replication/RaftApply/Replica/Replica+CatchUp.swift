@@ -10,7 +10,9 @@ extension Replica {
     /// Whether this replica has applied everything that was in the log when the replica connected to it.
     var isUpToDate: Bool { missingSnapshot == nil && end.withLock { $0 } != nil && catchingUpTo == nil }
 
-    /// The lag, in log indices, above which a snapshot is preferred to replay; at this lag, both take a few seconds.
+    /// The lag, in log indices, above which a replica installs a snapshot instead of applying the missing entries.
+    ///
+    /// At this lag, either way takes a few seconds.
     private static let readEntriesMax: UInt64 = 1 << 16
 
     /// Installs the newest snapshot if this replica is empty or far behind it.

@@ -51,12 +51,13 @@ extension Replica {
                 let leading = leaderSession
                 try await examineRegions(&watch, leading ?? session, isLeading: leading != nil)
             } catch {
-                // The next round tries again. An error that stops the replica reaches the task that applies the log.
+                // Only log the error, because the next iteration reports again. If the error stops the replica, the
+                // task that applies the log receives it too.
                 options.logger.debug("Could not report silent regions", metadata: ["holdfast.error": "\(error)"])
             }
             wakeReplays(&seen)
             let suspectAfter = stateMachine.machine?.configuration.suspectAfterMilliseconds ?? .max
-            // Throws only if the task is cancelled, which ends the loop.
+            // The sleep throws only if the task is cancelled, which also ends the loop.
             try? await clock.source.sleep(milliseconds: min(max(suspectAfter / 16, 1), 1000))
         }
     }
@@ -103,7 +104,8 @@ extension Replica {
         guard let machine = stateMachine.machine, machine.configuration.automaticFailover,
             let primary = try? machine.status(of: machine.actingPrimary), primary.state == .suspect
         else { return }
-        // Do a dry run on a copy first, because even a refused command would add an entry to the log.
+        // Try the failover on a copy of the failover machine first, because even a refused command would add an entry
+        // to the log.
         var trial = machine
         if machine.leases.needsClosing {
             guard (try? trial.closeForFailover(of: primary.region, .automaticFailover, now: stateMachine.time)) != nil
@@ -120,7 +122,8 @@ extension Replica {
             replaced.withLock { $0 += 1 }
             for event in outcome.events { options.logger.lead(event, by: LeadCause.detector.caller) }
         } catch {
-            // The state has changed meanwhile. The next round decides again.
+            // These two refusals mean that the roles or states changed after the trial run. Ignore them; the failure
+            // detector decides again in its next round.
             guard error.code == .noSecondaryAvailable || error.code == .staleEpoch else { throw error }
         }
     }

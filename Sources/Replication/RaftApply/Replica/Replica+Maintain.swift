@@ -14,9 +14,11 @@ extension Replica {
         let fullDisk = LogThrottle()
     }
 
-    /// How long a silent member's disk space still limits appends; three rounds apply instead if they are longer.
+    /// How long after its last report a member's disk space still limits appends, in milliseconds.
+    ///
+    /// If three maintenance rounds take longer than this, their duration applies instead.
     private static let silenceMilliseconds: Int64 = 10_000
-    /// Old snapshots are deleted only in every fifth round, which saves reads of the log.
+    /// The number of maintenance rounds between deletions of old snapshots, each of which costs a request to the log.
     private static let roundsPerDiscard = 5
 
     /// Syncs the store, reports to the other members, compares digests and frees space, until the task is cancelled.
@@ -27,11 +29,12 @@ extension Replica {
             do throws(HoldfastError) {
                 try await maintain(&rounds)
             } catch {
-                // The installation of a snapshot closes the store that it replaces.
+                // `closed` is harmless if a snapshot was installed during this round, because that closes the previous
+                // store.
                 let isReplaced = error.code == .closed && store !== stateMachine.store
                 guard error.isOutage || isReplaced else { return stateMachine.stop(error) }
             }
-            // Throws only if the task is cancelled, which ends the loop.
+            // The sleep throws only if the task is cancelled, which also ends the loop.
             try? await clock.source.sleep(milliseconds: options.maintenanceMilliseconds)
         }
         return nil
@@ -42,7 +45,8 @@ extension Replica {
         do throws(HoldfastError) {
             rounds.synced = try await stateMachine.sync()
         } catch {
-            // The log keeps the entries after the reported index, so they can stay in memory until there is space.
+            // A full disk need not stop the replica. The log keeps the entries after the last synced index that this
+            // member has reported, so their effects can stay in memory until there is space.
             guard error.isDiskFull, case .log = source else { throw error }
             if rounds.fullDisk.admit() != nil {
                 options.logger.error(
@@ -93,9 +97,10 @@ extension Replica {
         reportedAt.withLock { $0 = clock.source.elapsedMilliseconds }
     }
 
-    /// Detects divergence, and throws `digestMismatch` if this replica's digest cannot be that of a majority.
+    /// Compares the members' state digests, and throws `digestMismatch` if a majority cannot agree with this replica.
     ///
-    /// Members that have not reached the digest's index yet have no vote.
+    /// Each member votes with the digest in its last report; it has no vote on a digest that was stored at another
+    /// index.
     private func compareDigests(_ own: [UInt64: String], _ members: [MemberReport]) throws(HoldfastError) {
         for (index, digest) in own.sorted(by: { $0.key > $1.key }) {
             let votes = members.filter { $0.digestIndex == index && $0.member != options.name }.map(\.digest) + [digest]
@@ -106,7 +111,8 @@ extension Replica {
             let isMajorityElsewhere = Set(votes).contains { vote in
                 vote != digest && votes.count { $0 == vote } >= most
             }
-            // If the members without a vote could still give this state a majority, wait for them.
+            // Do not stop yet if the members that have not reported a digest for this index could still give this
+            // replica's digest a majority.
             let open = members.count - votes.count
             guard isMajorityElsewhere || own + open < most else { continue }
             throw HoldfastError(
@@ -131,7 +137,8 @@ extension Replica {
             if case .callbacks = source, !isUpToDate, (try? await self.wait(for: .linearizable)) != nil {
                 end.withLock { $0 = 0 }
             }
-            // Without the current state, a replica cannot do the leader's work.
+            // Do not campaign while this replica lags behind the log, waits for a snapshot or disk space, or needs to
+            // compact its store.
             guard isUpToDate, (try? checkFitToLead()) != nil else {
                 await wait.pause(clock.source)
                 continue
@@ -183,7 +190,7 @@ extension Replica {
 
     private func endLeadership() {
         leading.withLock { $0 = nil }
-        // Another member trims from now on, so this member's last failure does not matter.
+        // Clear the last trim failure, because trimming the log is now the next leader's job.
         trimming.withLock { $0 = RetryState() }
         options.logger.info("This replica does not lead any more", metadata: ["holdfast.member": "\(options.name)"])
     }

@@ -68,7 +68,8 @@ package final class ReplicaSession: Sendable {
     package func checkDigest() async throws(HoldfastError) -> UInt64 {
         try await run { (id, respondedBelow) async throws(HoldfastError) in
             let index = try await replica.send(CommandEnvelope.checkDigest, [], id, respondedBelow, leadership).index
-            // If the command is in the log more than once, it was executed at its first index.
+            // A retry may have put the command in the log more than once. Only the first copy stored a digest, so
+            // return the index of that digest instead of the index of the last copy.
             return try await replica.stateMachine.storedDigests().keys.filter { $0 <= index }.max() ?? index
         }
     }
@@ -92,8 +93,8 @@ package final class ReplicaSession: Sendable {
             return (sequence, state.respondedBelow)
         }
         defer {
-            // Release the sequence number even if the call gave up. Once the low-water mark passes it, the replicas
-            // will not execute a delayed copy of the command.
+            // Release the sequence number even if the outcome is unknown. Once the session's low-water mark,
+            // `respondedBelow`, passes it, the replicas will not execute a delayed copy of the command.
             state.withLock { state in if state.session == session { state.open.remove(sequence) } }
         }
         do throws(HoldfastError) {
@@ -148,7 +149,7 @@ extension Replica {
         try await send(command.kind, command.encoded(), id, respondedBelow, leadership)
     }
 
-    /// Opens a session.
+    /// Opens a client session, within which the replicas deduplicate commands, by proposing an entry to the log.
     ///
     /// A leader's session gets its nonce from a reserved range, so that later leaders can find and end it.
     package func openSession(ofLeader isOfLeader: Bool = false) async throws(HoldfastError) -> SessionID {
@@ -189,11 +190,13 @@ extension Replica {
         let started = clock.source.elapsedMilliseconds
         try await waitForPresent(since: started)
         let parts = Self.parts(of: payload)
-        // Register before the first attempt: the outcome may arrive even if the attempt seems to have failed.
+        // Register for the outcome before the first attempt, because it may arrive even if the attempt seems to have
+        // failed.
         let last = ProposalID(session: id.session, sequence: id.sequence, part: UInt32(parts.count - 1))
         proposals.expect(last)
         defer { proposals.forget(last) }
-        // Once the command may be in the log, only its outcome shows whether it was executed.
+        // Track whether any attempt may have reached the log. If so, the failure of a later attempt does not prove that
+        // the command was not executed, and must be reported as `outcomeUnknown`.
         var mayBeThere = false
         var wait = Backoff()
         while true {
@@ -201,7 +204,8 @@ extension Replica {
                 return try await attempt(kind, parts, id, respondedBelow, leadership, since: started)
             } catch {
                 mayBeThere = mayBeThere || error.code == .outcomeUnknown
-                // These are outcomes from the log, so they also cover the earlier attempts.
+                // These two errors come from the state machine's session table, not from a failed attempt to reach the
+                // log. They are the command's final outcome, so throw them unchanged.
                 guard error.code != .sessionExpired, error.code != .overloaded else { throw error }
                 let isRetried = (error.isOutage || error.code == .partMissing) && stateMachine.failure == nil
                 let left = options.proposalMilliseconds - (clock.source.elapsedMilliseconds - started)
@@ -257,7 +261,8 @@ extension Replica {
             )
             index = try await engine.propose(envelope.encoded(), as: envelope.id, while: leadership)
         }
-        // If the command arrived as part of a snapshot, its outcome is available only from the session table.
+        // If the entry has been applied but no outcome was delivered, as when it arrived inside a snapshot, read the
+        // cached outcome from the session table.
         if stateMachine.applied.index >= index, !proposals.hasOutcome(of: last) {
             let stored: ProposalOutcome?
             do throws(HoldfastError) { stored = try await stateMachine.outcome(of: last, at: index) } catch {

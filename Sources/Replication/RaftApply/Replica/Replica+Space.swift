@@ -58,7 +58,7 @@ extension Replica {
 
     var isWaitingForSpace: Bool { waitsForSpace.withLock { $0 } }
 
-    /// Records that the next entry does not fit on the disk; the caller tries again.
+    /// Marks the replica as waiting for disk space, and logs that once; the caller retries the entry that did not fit.
     func beginWaitingForSpace(_ error: HoldfastError) {
         guard !waitsForSpace.withLock({ exchange(&$0, with: true) }) else { return }
         options.logger.error(
@@ -71,7 +71,7 @@ extension Replica {
         if waitsForSpace.withLock({ exchange(&$0, with: false) }) { options.logger.notice("The disk has space again") }
     }
 
-    /// Refuses a call that would wait for entries which this replica cannot apply.
+    /// Throws `full` while this replica's disk is full, because a caller would wait for entries that cannot be applied.
     package func checkNotWaitingForSpace() throws(HoldfastError) {
         guard isWaitingForSpace else { return }
         throw .full(
@@ -101,32 +101,37 @@ extension Replica {
             return trigger.postpone()
         }
         options.logger.info("The store was compacted")
-        // Requests that have begun with the old store may finish their reads.
+        // Wait before closing the old store, so that requests that are still reading from it can finish.
         try? await clock.source.sleep(milliseconds: min(options.maintenanceMilliseconds, 1000))
         await old.close()
-        // If it cannot be removed, the next start removes it.
+        // If the old store cannot be removed now, the replica removes it at its next start.
         try? FileSystem.removeTree(old.path)
     }
 }
 
 /// Decides when a replica's data file has enough free pages to be worth a compaction.
 struct CompactionTrigger: Sendable {
-    /// The largest store that is compacted; the replica applies nothing during the copy, so it must be brief.
+    /// The maximum live data size, in bytes, of a store that is compacted.
+    ///
+    /// The replica applies no entries while the store is copied, so the copy must be quick.
     private static let liveBytesMax: UInt64 = 64 << 20
-    /// The rounds for which the file must stay sparse, since a backlog that returns soon would reuse the free pages.
+    /// The number of consecutive maintenance rounds in which the data file must be mostly free pages.
+    ///
+    /// The delay avoids compacting a file whose free pages a new backlog would soon reuse.
     private static let roundsMin = 10
 
     private var rounds = 0
 
-    /// Call this once in each round of maintenance.
+    /// Returns whether the store should be compacted now; call it once in each maintenance round.
     mutating func isDue(liveBytes: UInt64, freePageBytes: UInt64, diskFreeBytes: UInt64?) -> Bool {
-        // The threshold is lower on a small or nearly full disk.
+        // A compaction must reclaim at least an eighth of the free disk space, clamped to between 2 and 64 MiB, so less
+        // suffices on a small or nearly full disk.
         let worthwhile = min(64 << 20, max(2 << 20, (diskFreeBytes ?? .max) / 8))
         let isSparse = liveBytes <= Self.liveBytesMax && freePageBytes >= max(worthwhile, 3 * liveBytes)
         rounds = isSparse || rounds < 0 ? rounds + 1 : 0
         return rounds >= Self.roundsMin
     }
 
-    /// Backs off after a failure, because each attempt can make the leader step down.
+    /// Delays the next compaction by 300 rounds after a failure, because each attempt can make the leader step down.
     mutating func postpone() { rounds = -30 * Self.roundsMin }
 }

@@ -34,7 +34,8 @@ extension Replica {
 
     /// Publishes a snapshot, and returns whether it did.
     ///
-    /// A full disk does not make the leader step down, because its deliveries are what frees the space.
+    /// A full disk returns false instead of throwing, which would make the leader step down. The leader must keep
+    /// delivering the queues, because that frees disk space.
     private func attemptSnapshot(
         after published: UInt64,
         _ transport: any SnapshotTransport,
@@ -100,7 +101,7 @@ extension Replica {
     }
 }
 
-/// The last failure of work that is tried again after a pause.
+/// The last failure of a periodic task, such as trimming the log, which is retried only after a pause of 10 s.
 struct RetryState: Sendable {
     private static let pauseMilliseconds: Int64 = 10_000
     /// Why the last attempt failed; nil if it did not.
@@ -116,13 +117,15 @@ struct RetryState: Sendable {
     }
 }
 
-/// What the leader remembers about its snapshots from one round to the next.
+/// The leader's record of failures to publish or fetch a snapshot, which is kept between maintenance rounds.
 struct SnapshotAttempts {
     var retry = RetryState()
-    /// The snapshot that a member could not get, and for how many rounds.
+    /// The index of the snapshot that a member reports it cannot fetch, and the number of rounds this has lasted.
     private var missed: (index: UInt64, rounds: Int)?
 
-    /// The rounds to wait before publishing a replacement, in case the fetch failed because of a brief network fault.
+    /// The number of maintenance rounds before the leader replaces a snapshot that a member cannot fetch.
+    ///
+    /// The leader waits because the fetch may have failed only due to a brief network fault.
     private static let roundsMax = 10
 
     /// Whether to publish a new snapshot for a member that cannot use the newest one, which may be lost or too old.

@@ -50,11 +50,11 @@ public struct ReplicaOptions: Sendable {
 /// Entries are applied, and proposals complete, only while ``run()`` is running. Every replica can propose commands.
 /// One replica at a time is the leader, which trims the log, publishes snapshots and marks silent regions as suspect.
 public final class Replica: Sendable {
-    /// Where the entries come from.
+    /// How the replica receives committed log entries.
     enum Source: Sendable {
-        /// The replica reads them from a log, and fetches snapshots if it has a transport.
+        /// The replica reads the entries from a log, and fetches snapshots if it has a transport.
         case log(any ReplicatedLog, (any SnapshotTransport)?)
-        /// The engine delivers them through callbacks, and manages the log and the snapshots itself.
+        /// The engine delivers the entries through callbacks, and manages the log and the snapshots itself.
         case callbacks(PluggedEngine)
     }
 
@@ -85,7 +85,7 @@ public final class Replica: Sendable {
     /// Held while entries are applied, and while another store replaces the current one.
     let storeChanges = AsyncSemaphore(1)
     let replaced = Lock<UInt64>(0)
-    /// The identities for new writes; nil until the first of them.
+    /// The allocator of identities for writes that are appended without one; nil until the first such append.
     let numbers = Lock<ReplicaNumbers?>(nil)
     /// When this member last published its report; nil before the first one.
     let reportedAt = Lock<Int64?>(nil)
@@ -245,7 +245,8 @@ extension Replica {
             } catch {
                 if error.isDiskFull, stateMachine.failure == nil {
                     beginWaitingForSpace(error)
-                    // Entries before the one that did not fit were committed, but their outcomes were not delivered.
+                    // The entries before the one that did not fit on the disk were committed, but their outcomes were
+                    // not delivered, so wake the callers that are waiting for them.
                     hasNewState()
                 } else if !error.isOutage {
                     return stateMachine.stop(error)
@@ -282,7 +283,8 @@ extension Replica {
                     + "Nothing was changed. Keep this replica's directory: it has commands that the log has lost."
             )
         }
-        // Catch up to the barrier: the log's last index may not belong to a command, and would never be applied.
+        // Use the read index (`barrier`) as the target for catching up. The log's last index may belong to an internal
+        // entry of the engine, which this replica would never apply.
         let present = try await log.barrier()
         end.withLock { $0 = present }
     }
@@ -306,7 +308,8 @@ extension Replica {
                         + "changed. Keep this replica's directory: it has commands that the log has lost."
                 )
             }
-            // `apply` throws if this is not the command that was applied.
+            // Applying the last entry again changes nothing, but throws `logConflict` if its command differs from the
+            // one that was applied at this index.
             _ = try await storeChanges.with { try await stateMachine.apply([entry]) }
             return
         }
@@ -333,7 +336,7 @@ extension Replica {
         return nil
     }
 
-    /// Runs `body`, which reads entries, and converts its errors; returns if the task was cancelled.
+    /// Runs `body`, which reads the log, ignoring cancellation and converting unknown errors to `logUnavailable`.
     private func reading(_ body: () async throws -> Void) async throws(HoldfastError) {
         do {
             try await body()

@@ -15,7 +15,9 @@ struct ReplicaNumbers: Sendable {
     /// For each set of regions, the unused part of its current block of sequence numbers.
     private var blocks: [[RegionID]: Range<UInt64>] = [:]
 
-    /// The sequence numbers in one block; contiguous numbers are cheap for receivers, which store them as ranges.
+    /// The number of sequence numbers that are reserved at a time for one set of regions.
+    ///
+    /// Blocks keep each region's numbers contiguous, which is cheap for receivers because they store them as ranges.
     private static let blockSize: UInt64 = 4096
     private static let blocksMax = 1024
 
@@ -33,7 +35,8 @@ struct ReplicaNumbers: Sendable {
             block = next..<(next + max(count, Self.blockSize))
             next = block.upperBound
         }
-        // The region names have not been validated yet, so bound the size of the table.
+        // The region names have not been validated yet, so callers could add any number of keys to `blocks`. Clear it
+        // when it reaches its limit.
         if blocks.count == Self.blocksMax { blocks = [:] }
         blocks[regions] = (block.lowerBound + count)..<block.upperBound
         return WriteIdentity(origin: origin, incarnation: 0, sequence: block.lowerBound)
@@ -44,8 +47,9 @@ extension Replica {
     /// Allocates `count` consecutive identities for new writes to `regions`, and returns the first.
     func newIdentity(for count: Int, to regions: [RegionID]) async throws(HoldfastError) -> WriteIdentity {
         if numbers.withLock({ $0 == nil }) {
-            // After a linearizable read, the log's time is later than all writes of an earlier process. The wall clock
-            // covers the case in which the log was rolled back to an older state.
+            // The first sequence number is derived from the time, which must be later than all writes of an earlier
+            // process with this member name. The log's time is, after a linearizable read. The wall clock covers the
+            // case in which the log was rolled back to an older state.
             try await wait(for: .linearizable)
             let time = max(clock.now.time, Timestamp(milliseconds: clock.source.wallMilliseconds))
             let first = ReplicaNumbers(stateMachine.store.storeID, member: options.name, at: time)

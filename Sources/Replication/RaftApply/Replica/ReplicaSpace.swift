@@ -8,19 +8,21 @@ internal import ReplayStore
 public struct ReplicaSpace: Sendable, Hashable, Codable {
     /// The free space on the replica's file system.
     public var freeBytes: UInt64
-    /// The size of that file system.
+    /// The total size of the replica's file system, in bytes.
     public var totalBytes: UInt64
     /// The free space that the replica keeps for one snapshot, and for commands that do not append.
     public var reserveBytes: UInt64
     /// The stored size up to which all queues together may grow without using the reserve.
     public var queueBytesMax: UInt64
-    /// Whether the disk has filled up nevertheless, so that the replica applies nothing until it gets space.
+    /// Whether the disk has filled up despite the reserve, so that the replica applies nothing until space is freed.
     public var isWaiting = false
 
     /// The worst-case space amplification of a queued byte: two bytes in half-full pages, and one in a snapshot.
     private static let amplification: UInt64 = 3
 
-    /// `liveBytes` is the size of a snapshot, and `queueBytes` is the stored size of all queues.
+    /// Computes the reserve and the queue limit from the free and total bytes of the disk.
+    ///
+    /// `liveBytes` is the size that a snapshot would have, and `queueBytes` is the stored size of all queues.
     init(free: UInt64, total: UInt64, liveBytes: UInt64, queueBytes: UInt64) {
         (freeBytes, totalBytes) = (free, total)
         reserveBytes = liveBytes + min(64 << 20, total / 8)
@@ -35,13 +37,13 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
 struct SpaceAdmission: Sendable {
     /// When each member's report last changed, by this member's monotonic clock.
     private var changes: [String: (report: Int64, seen: Int64)] = [:]
-    /// The live member with the least space.
+    /// The member whose disk allows the smallest total queue size, among those that are still reporting.
     private var tightest: (member: String, space: ReplicaSpace)?
     private var liveMembers: UInt64 = 1
-    /// The bytes of this member's appends that are not applied yet.
+    /// The total size of the appends that this member has admitted and that have not completed yet, in bytes.
     private var inFlight: UInt64 = 0
 
-    /// Takes the latest reports, ignoring members whose report has not changed for `silence` milliseconds.
+    /// Updates the limit from the members' reports, ignoring any that has not changed for `silence` milliseconds.
     mutating func update(_ reports: [MemberReport], now: Int64, silence: Int64) {
         let before = changes
         changes = [:]
@@ -58,7 +60,7 @@ struct SpaceAdmission: Sendable {
             .min { $0.space.queueBytesMax < $1.space.queueBytesMax }
     }
 
-    /// Counts an append as in flight until ``release(_:)``, or refuses it.
+    /// Counts an append as in flight until ``release(_:)``; throws `full` if a member's disk has no room for it.
     mutating func admit(_ bytes: UInt64, queueBytes: UInt64) throws(HoldfastError) {
         // The other members' appends in flight are unknown, so assume that each has as many as this one.
         if let (member, space) = tightest, queueBytes + liveMembers * inFlight + bytes > space.queueBytesMax {

@@ -29,13 +29,15 @@ public struct CommandEnvelope: Sendable, Hashable {
     /// The encoded command, or a part of it.
     public var payload: [UInt8]
 
-    /// The kind that opens a session, which every state machine supports.
+    /// The command kind that opens a client session, which every state machine supports.
     ///
     /// The session's ID consists of the entry's index and the envelope's nonce.
     public static let openSession: UInt8 = 1
-    /// The kind that stores the digest of the state before its entry, which every state machine supports.
+    /// The command kind that makes a replica store a digest of its state, which every state machine supports.
+    ///
+    /// The digest covers the state just before the command's entry.
     public static let checkDigest: UInt8 = 2
-    /// The first kind that a state machine can use for its own commands.
+    /// The lowest value of ``kind`` that a state machine can use for its own commands.
     public static let firstKind: UInt8 = 16
 
     private static let version: UInt8 = 1
@@ -100,7 +102,7 @@ public struct CommandEnvelope: Sendable, Hashable {
         }
     }
 
-    /// The index of a command's session, without decoding the rest; 0 if the command opens a session.
+    /// Reads the log index that opened an encoded command's session; 0 if the command itself opens a session.
     static func sessionIndex(of bytes: [UInt8]) -> UInt64 {
         bytes.count < overheadBytes ? 0 : bytes.span.bigEndian(at: 3)
     }

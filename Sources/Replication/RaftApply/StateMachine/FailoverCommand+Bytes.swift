@@ -8,7 +8,7 @@ internal import ReplayStore
 // optional value is the byte 0, or the byte 1 followed by the value. The number of a kind is never reused.
 
 extension FailoverCommand {
-    /// The version of every payload.
+    /// The version of the payload encoding, which is the same for all kinds of command.
     package static let kindVersion: UInt8 = 1
 
     private enum Kind: UInt8 {
@@ -22,7 +22,7 @@ extension FailoverCommand {
     /// Whether commands of this kind queue writes.
     static func isAppend(kind: UInt8) -> Bool { kind == Kind.append.rawValue || kind == Kind.appendFromOutbox.rawValue }
 
-    /// The number of the command's kind.
+    /// The number that identifies this kind of command in a ``CommandEnvelope``.
     package var kind: UInt8 {
         let kind: Kind =
             switch self {
@@ -161,7 +161,7 @@ extension FailoverCommand {
         return bytes
     }
 
-    /// Encodes the limits of a queue as a region's row whose other fields are unused.
+    /// Encodes a queue's limits by reusing the format of `RegionRow`, with all other fields left at their defaults.
     private static func encoded(_ limits: QueueLimits) -> [UInt8] {
         var row = RegionRow(number: 0)
         row.limits = limits

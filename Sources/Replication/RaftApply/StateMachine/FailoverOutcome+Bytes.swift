@@ -106,7 +106,7 @@ extension [UInt8] {
         for event in events { append(field: EventRow.encoded(event)) }
     }
 
-    /// Appends entries in frames of at most 256, each after the positions of its entries.
+    /// Encodes queue entries in groups of at most 256, each as the entries' positions followed by a frame of writes.
     fileprivate mutating func append(entries: [QueueEntry]) {
         append(varint: UInt64(entries.count))
         for start in stride(from: 0, to: entries.count, by: FrameContent.entriesMax) {

@@ -21,7 +21,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     private let options: StoreOptions
     private let opened: Lock<Opened>
 
-    /// The current store, with its state in memory.
+    /// The replica's open store, with its name in the directory and the in-memory state that was loaded from it.
     struct Opened: Sendable {
         var name: String
         var store: ReplayStore
@@ -221,7 +221,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         } catch {
             if survivesFullDisk, error.isDiskFull, await holder.reload(from: store) { throw error }
             var error = error
-            // The damage is local, so a snapshot from another member can repair it.
+            // Only this replica's copy is damaged, so report `needsSnapshot`: another member's snapshot can replace it.
             if error.code == .damaged { error.code = .needsSnapshot }
             throw stop(error)
         }
@@ -317,7 +317,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
     // MARK: Replacing the store
 
-    /// Creates a directory on the replica's disk for the caller to remove; after a crash, the next start removes it.
+    /// Creates a temporary directory on the replica's disk, and returns its path.
+    ///
+    /// The caller must remove the directory. After a crash, the replica removes it at its next start.
     package func makeScratchDirectory() throws(HoldfastError) -> String {
         try directory.makeScratch("copy.\(UInt64.random(in: 0...(.max)))")
     }
@@ -390,7 +392,8 @@ private struct Batch: Sendable {
         guard !entries.isEmpty else { return [] }
         let (items, isShort) = (entries, isShort)
         self = Batch()
-        // Other commands write little, and are not counted, so that they can use the store's reserve on a full disk.
+        // Request disk space only for appends and for commands above 4 KiB. All other commands write little, and must
+        // be able to use the store's reserve when the disk is full.
         let writes = items.filter { FailoverCommand.isAppend(kind: $0.envelope.kind) || $0.entry.command.count > 4096 }
         let applied = try await store.transact(adding: writes.map(\.entry.command.count), isShort: isShort) {
             (transaction) throws(HoldfastError) in

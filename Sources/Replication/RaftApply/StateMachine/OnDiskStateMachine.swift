@@ -98,11 +98,12 @@ public enum ProposalOutcome: Sendable, Hashable {
     case executed([UInt8])
     /// It is unknown whether the command was executed, because its session or its cached outcome has been deleted.
     case sessionExpired
-    /// The command was not executed, because it is outside its session's window or too many bytes are staged.
+    /// The command was not executed, because its session has too many commands in flight, or the stored parts of split
+    /// commands have reached their size limit.
     case overloaded
     /// The command was not executed: parts of it are missing.
     case partMissing
-    /// The entry is a part of a command, and is stored until the last part arrives.
+    /// The entry is one part of a command that was split across entries, and is stored until the last part arrives.
     case staged
     /// The entry had been applied before.
     case skipped

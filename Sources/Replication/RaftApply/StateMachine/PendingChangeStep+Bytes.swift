@@ -3,7 +3,8 @@ internal import Holdfast
 internal import RegionFailover
 internal import ReplayFormat
 
-// The payload of the command `closing`: a byte for the step, and its fields.
+// The encoding of the command `closing`, which performs one step of a pending failover or switchover. One byte
+// identifies the step, and the step's fields follow.
 
 extension FailoverCommand.PendingChangeStep {
     func encoded() -> [UInt8] {

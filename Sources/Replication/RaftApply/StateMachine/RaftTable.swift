@@ -18,7 +18,7 @@ extension RowReader where Self: ~Copyable {
 }
 
 extension RaftRows.Applied {
-    /// Decodes the row; a store without it has applied nothing.
+    /// Decodes the row that stores the applied index; if the row is missing, the store has applied nothing.
     static func read(_ fields: [UInt8]?) throws(HoldfastError) -> Self {
         guard let fields else { return Self() }
         return try format("The applied index") { () throws(FormatError) in try Self(decoding: fields.span) }

@@ -14,7 +14,7 @@ struct ReplicaDirectory: Sendable {
     private static let marker = "NEEDS_SNAPSHOT"
     private static let storePrefix = "store-"
     private static let scratchPrefix = "scratch-"
-    /// The prefix of a store that the replica has abandoned, which is kept for diagnosis.
+    /// The name prefix of a damaged or diverged store that the replica no longer uses, but keeps for diagnosis.
     private static let setAsidePrefix = "set-aside-"
     /// The prefix of an empty marker file, whose name ends in the number of a store that had diverged.
     private static let wrongPrefix = "wrong-"
@@ -51,7 +51,7 @@ struct ReplicaDirectory: Sendable {
         return name
     }
 
-    /// The beginning of a file in the directory; nil if the file does not exist.
+    /// Reads at most `count` bytes of a file in the directory as text; nil if the file does not exist.
     func text(of name: String, atMost count: Int) throws(HoldfastError) -> String? {
         guard FileSystem.exists(path + "/" + name) else { return nil }
         return try system { () throws(SystemError) in
@@ -111,7 +111,7 @@ struct ReplicaDirectory: Sendable {
     /// The reason why the replica must install a snapshot before it can continue; nil if it needs none.
     func reasonForSnapshot() throws(HoldfastError) -> String? { try text(of: Self.marker, atMost: 4096) }
 
-    /// Marks the state as wrong, durably.
+    /// Durably creates the file `NEEDS_SNAPSHOT`, which makes the replica set its store aside at the next start.
     func markNeedsSnapshot(_ reason: String) throws(HoldfastError) {
         guard !FileSystem.exists(path + "/" + Self.marker) else { return }
         try system { () throws(SystemError) in
@@ -122,7 +122,7 @@ struct ReplicaDirectory: Sendable {
         }
     }
 
-    /// Records durably that the state in a store was wrong, so that its snapshots are refused from now on.
+    /// Records durably that the named store has diverged, so that snapshots taken from it are refused from now on.
     func distrust(_ name: String) throws(HoldfastError) {
         try system { () throws(SystemError) in
             _ = try File(path + "/" + Self.wrongPrefix + number(of: name), O_RDWR | O_CREAT)
@@ -130,7 +130,7 @@ struct ReplicaDirectory: Sendable {
         }
     }
 
-    /// Whether the state in a store was found to be wrong; the store itself may not exist any more.
+    /// Whether the named store was recorded as diverged from the other replicas; it may have been deleted since.
     func distrusts(_ name: String) -> Bool { FileSystem.exists(path + "/" + Self.wrongPrefix + number(of: name)) }
 
     private func number(of store: String) -> Substring { store.dropFirst(Self.storePrefix.count) }
@@ -144,7 +144,8 @@ struct ReplicaDirectory: Sendable {
             }
             if FileSystem.exists(path + "/" + Self.pointer) { try FileSystem.remove(path + "/" + Self.pointer) }
             try FileSystem.syncDirectory(path)
-            // Remove the marker last: without it, a `CURRENT` that names a missing store would count as damage.
+            // Remove `NEEDS_SNAPSHOT` last, so that the next start repeats these steps after a crash. Without that
+            // file, a `CURRENT` that names a missing store would count as damage.
             if FileSystem.exists(path + "/" + Self.marker) { try FileSystem.remove(path + "/" + Self.marker) }
             try FileSystem.syncDirectory(path)
         }

@@ -32,7 +32,7 @@ final class ReplicaHolder: Sendable {
 
     var published: Published { visible.withLock { $0 } }
 
-    /// Discards the changes of an aborted transaction; false if the store cannot be read any more.
+    /// Reloads the in-memory state from the store after an aborted transaction; false if the store cannot be read.
     func reload(from store: ReplayStore) async -> Bool {
         let reloaded: Void? = try? await store.transact { (transaction) throws(HoldfastError) in
             transaction.core.failover = nil

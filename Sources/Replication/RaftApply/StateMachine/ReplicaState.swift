@@ -13,7 +13,7 @@ struct ReplicaState: Sendable {
     var sessions: SessionTable
     /// The failover machine of the store; nil before the first command that configures the deployment.
     var failover: FailoverState?
-    /// The indices of the digests that are kept, in order.
+    /// The log indices at which the retained state digests were stored, oldest first.
     var digests: [UInt64] = []
     /// The stored size of all queues.
     var queueBytes: UInt64
@@ -153,7 +153,8 @@ struct ReplicaState: Sendable {
     ) throws(HoldfastError) -> FailoverOutcome {
         let decoded: FailoverCommand?
         do throws(FormatError) {
-            // The payload of a newer version has an unknown format.
+            // Do not decode a payload of a newer version, whose format is unknown; report it as an unknown command
+            // below.
             let isKnown = envelope.kindVersion <= FailoverCommand.kindVersion
             decoded = isKnown ? try FailoverCommand.decode(kind: envelope.kind, payload) : nil
         } catch {
@@ -195,7 +196,8 @@ extension HoldfastError {
             .invalidConfiguration, .tooLarge, .identityBelowFloor, .identityConflict, .positionOutOfRange, .staleToken,
             .notConfigured:
             true
-        // Every replica reaches a queue's limit at the same entry. A full disk affects only this replica.
+        // A queue limit is a deterministic refusal, because every replica reaches it at the same entry. A limit of the
+        // disk or of the data file affects only this replica.
         case .full: !["disk", "fileSize", "map", "tables", "reserve"].contains(field)
         default: false
         }

@@ -25,18 +25,18 @@ struct SessionTable: Sendable {
         var row: RaftRows.Session
         /// The sequence numbers whose outcomes are cached.
         var outcomes: Set<UInt64> = []
-        /// The staged parts of incomplete commands, by sequence number.
+        /// For each split command whose last part has not arrived, by sequence number, the numbers of the stored parts.
         var parts: [UInt64: Set<UInt32>] = [:]
         var isChanged = false
 
-        /// A placeholder for a session whose own row has not been read yet.
+        /// A placeholder that is used during loading, when a session's outcomes or parts are read before its own row.
         static var unread: Self { Self(row: RaftRows.Session(respondedBelow: 1, lastIndex: 0)) }
     }
 
     private var sessions: [SessionID: Session] = [:]
     /// The sum of the hashes of all session, outcome and part rows, which is stored with the applied index.
     private(set) var sum: Hash128
-    /// The total size of the staged parts in bytes, which is stored with the applied index.
+    /// The total size in bytes of the stored parts of incomplete commands, which is saved with the applied index.
     private(set) var stagedBytes: UInt64
 
     /// Loads the sessions from the rows of a store.
@@ -46,7 +46,7 @@ struct SessionTable: Sendable {
             switch subject {
             case .session(let bytes):
                 let row = try RaftRows.Session.read(fields)
-                // The scan may have read parts and outcomes of this session before.
+                // Set only `row`, because the scan may already have loaded parts and outcomes of this session.
                 sessions[SessionID(bytes), default: .unread].row = row
             case .outcome(let bytes, let sequence):
                 sessions[SessionID(bytes), default: .unread].outcomes.insert(sequence)

@@ -4,7 +4,8 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-// The payload of the command `wal`: a byte for the step, and its fields.
+// The encoding of the command `wal`, which performs one operation of write-ahead replication. One byte identifies the
+// operation, and its fields follow.
 
 extension WALCommand {
     func encoded() -> [UInt8] {
