@@ -14,9 +14,12 @@ package final class AppendCall: Sendable {
     let ifEpoch: UInt64?
     let enqueuedAt: Timestamp
     let writes: CheckedWrites
-    /// The writes, if they have no identity yet; otherwise empty.
+    /// The writes of this append if the store has yet to assign their identities; otherwise empty.
     let new: [NewWrite]
-    /// The encoded frames; none for a call with one write for one region.
+    /// The writes encoded as frames, each of which becomes one block of a queue.
+    ///
+    /// Empty if the writes have no identities yet, or if the append has one write for one region. The transaction
+    /// encodes such single writes from several callers into one shared frame.
     ///
     /// Such writes of several callers share a frame.
     let frames: [PreparedFrame]
@@ -26,9 +29,10 @@ package final class AppendCall: Sendable {
     let single: [OutstandingWrite]
     /// Whether the caller retries when the queue is full, in which case the attempt is not counted as a rejection.
     let waits: Bool
-    /// The error to throw if this call needs capacity while earlier calls are waiting for it; nil if none is waiting.
+    /// The error to throw if this append needs queue capacity for which earlier appends are already waiting, so that it
+    /// does not overtake them; nil if no append is waiting.
     let behind: HoldfastError?
-    /// Whether the call has one write for one region, and no call waits for room before it.
+    /// Whether the append has one write for one region, and no earlier append is waiting for queue capacity.
     let isSingle: Bool
     /// An upper bound on the bytes that the call occupies in one queue on disk.
     let storedBytesMax: Int
@@ -36,21 +40,22 @@ package final class AppendCall: Sendable {
     ///
     /// Otherwise the identity alone decides that the write is a duplicate.
     let comparesRepeated: Bool
-    /// Whether the caller's task was cancelled, possibly before the writer got the call.
+    /// Whether the caller's task was cancelled, possibly before this append was staged for a transaction.
     let isCancelled = Atomic(false)
 
-    /// The size in raw bytes up to which a call is short, meaning that it can be stored in a few microseconds.
+    /// The uncompressed size in bytes below which an append is quick enough to process on the caller's own thread.
     package static let shortBytesMax = 128 << 10
 
-    /// The runs of the writes; empty for writes without an identity.
+    /// The writes grouped into runs of consecutive sequence numbers; empty for writes without an identity.
     var runs: [CheckedWrites.Run] { single.isEmpty ? writes.runs : [CheckedWrites.Run(single[0])] }
 
-    /// The raw bytes of the call for all its regions.
+    /// The uncompressed size of the writes in bytes, multiplied by the number of regions.
     var bytes: Int { writes.rawBytes * regions.count }
 
-    /// Checks sizes and identities, and builds the frames.
+    /// Validates the sizes and identities of the writes, and encodes the writes as frames.
     ///
-    /// `new`: Writes without an identity, in place of `writes`: the transaction numbers them and builds their frames.
+    /// Pass writes without an identity in `new`, and leave `writes` empty. The transaction then assigns their
+    /// identities and builds their frames.
     package init(
         _ writes: [OutstandingWrite],
         new: [NewWrite] = [],
@@ -102,7 +107,9 @@ package final class AppendCall: Sendable {
         }
     }
 
-    /// Checks frames from a replicated log, without compressing them again.
+    /// Creates an append from the encoded frames of a replicated log command, and validates the writes in them.
+    ///
+    /// The frames are stored as they are, without being compressed again.
     package init(
         _ frames: [LogFrame],
         to regions: [RegionID],
@@ -125,7 +132,7 @@ package final class AppendCall: Sendable {
             let entries = try format("A frame of a replicated append") { () throws(FormatError) in
                 try frame.entries(codec)
             }
-            // Check the count too: a frame of twenty bytes can have 256 equal entries.
+            // Check the number of writes too, since a frame of only twenty bytes can decode to 256 identical entries.
             count += entries.count
             try StoreLimits.checkCall(count, isAll: false)
             prepared.append(PreparedFrame(frame, of: entries))
@@ -143,12 +150,14 @@ package final class AppendCall: Sendable {
         throw .invalid(field: "regions", "Specify at least one region, without duplicates. Nothing was queued.")
     }
 
-    /// Refuses writes that no queue would accept, before they are compressed or sent.
+    /// Throws if the writes exceed a size limit, or if two of them share an identity but differ in content.
+    ///
+    /// Use it to reject an append before the writes are compressed or sent.
     package static func check(_ writes: [OutstandingWrite], to regions: [RegionID]) throws(HoldfastError) {
         _ = try CheckedWrites(writes, to: regions)
     }
 
-    /// The raw bytes of the writes that are not duplicates.
+    /// The uncompressed size in bytes of the writes, excluding those whose indices are in `duplicates`.
     func rawBytes(without duplicates: [Int]) -> Int {
         if duplicates.isEmpty { return writes.rawBytes }
         if !single.isEmpty { return 0 }
@@ -161,8 +170,9 @@ package final class AppendCall: Sendable {
         frames.indices.reduce(0) { $0 + frames[$1].storedBytesMax }
     }
 
-    /// An upper bound on the bytes that the call can add to the data file, without copies of the tree's pages above its
-    /// blocks.
+    /// An upper bound on the bytes that this append can add to the data file.
+    ///
+    /// It excludes the copy-on-write copies of the B-tree pages that lead to the new blocks.
     func diskBytesMax(pageSize: Int) -> Int {
         let rawBytes = writes.rawBytes
         if frames.isEmpty, new.count <= 1 { return (512 + rawBytes / 64) * regions.count + rawBytes }
@@ -179,11 +189,11 @@ package final class AppendCall: Sendable {
     }
 }
 
-/// The writes of a call, after they were checked.
+/// A summary of the validated writes of one append: their number, total size and identities.
 ///
 /// Each write is within every limit, and writes with the same identity are equal.
 struct CheckedWrites: Sendable {
-    /// Consecutive writes of the call with consecutive sequences.
+    /// Adjacent writes of one append that have the same origin and incarnation, and consecutive sequence numbers.
     struct Run: Sendable {
         var origin: RegionID
         var incarnation: UInt64
@@ -193,7 +203,7 @@ struct CheckedWrites: Sendable {
 
         var lastSequence: UInt64 { firstSequence + UInt64(count - 1) }
 
-        /// A run that begins with `write`, which has this index in the call.
+        /// Creates a run of `count` writes that begins with `write`, which is at `index` among the append's writes.
         init(_ write: OutstandingWrite, at index: Int = 0, count: Int = 1) {
             (origin, incarnation, firstSequence) = (write.origin, write.incarnation, write.sequence)
             (firstIndex, self.count) = (index, count)
@@ -208,25 +218,26 @@ struct CheckedWrites: Sendable {
     let count: Int
     /// Bytes of keys, values and clocks.
     let rawBytes: Int
-    /// Empty for writes without an identity, and for a single write, since an array for its run would take an
-    /// allocation.
+    /// The writes grouped into runs of consecutive sequence numbers.
+    ///
+    /// Empty for writes without an identity, and for a single write, where it saves allocating an array.
     let runs: [Run]
-    /// Writes that repeat an earlier one of the same call.
+    /// The indices of the writes that are exact copies of an earlier write in the same append.
     let repeated: [Int]
 
-    /// Checks the writes, and refuses those that no queue would accept.
+    /// Validates the writes; throws if they exceed a size limit, or if two share an identity but differ in content.
     init(_ writes: [OutstandingWrite], to regions: [RegionID]) throws(HoldfastError) {
         (count, rawBytes) = (writes.count, try Self.checkSizes(writes, to: regions))
         (runs, repeated) = try Self.findRuns(writes)
     }
 
-    /// A single write that was checked.
+    /// Creates the summary of an append with one write of `rawBytes` bytes, which the caller has already validated.
     init(singleOf rawBytes: Int) { (count, self.rawBytes, runs, repeated) = (1, rawBytes, [], []) }
 
-    /// Checks the identities of writes whose sizes were checked.
+    /// Verifies that no two writes of one append share an identity but differ in content.
     ///
-    /// `frames`: The frames of the writes; if they show that all of them are one run, the writes need not be checked
-    /// individually.
+    /// The caller must already have checked the size limits. `frames` are the same writes in encoded form. If they show
+    /// one origin and incarnation with consecutive sequence numbers, the writes are not compared individually.
     init(_ writes: [OutstandingWrite], rawBytes: Int, in frames: [PreparedFrame]) throws(HoldfastError) {
         (count, self.rawBytes) = (writes.count, rawBytes)
         if let run = Self.run(of: frames) {
@@ -236,7 +247,7 @@ struct CheckedWrites: Sendable {
         }
     }
 
-    /// Checks writes that have no identity yet.
+    /// Checks the size limits for writes to which the store has yet to assign identities.
     init(new writes: [NewWrite], to regions: [RegionID]) throws(HoldfastError) {
         try StoreLimits.checkCall(writes.count)
         var bytes = 0
@@ -249,9 +260,9 @@ struct CheckedWrites: Sendable {
         (count, rawBytes, runs, repeated) = (writes.count, bytes, [], [])
     }
 
-    /// Checks the writes in frames.
+    /// Validates the sizes and identities of writes that are already encoded as frames.
     ///
-    /// The caller must have checked how many there are.
+    /// The caller must already have checked the limit on the number of writes.
     init(_ frames: [PreparedFrame], to regions: [RegionID]) throws(HoldfastError) {
         guard let run = Self.run(of: frames) else {
             self = try Self(frames.flatMap(\.entries.writes), to: regions)
@@ -262,7 +273,8 @@ struct CheckedWrites: Sendable {
         (count, rawBytes, runs, repeated) = (run.count, bytes, [run], [])
     }
 
-    /// The run of all entries, if the columns of the frames show that there is only one.
+    /// Returns one run that covers all entries, if the frames' encoded columns show that the entries have one origin
+    /// and incarnation and consecutive sequence numbers; otherwise nil.
     private static func run(of frames: [PreparedFrame]) -> Run? {
         guard let first = frames.first?.entries.startOfRun else { return nil }
         var run = Run(first)
@@ -337,7 +349,9 @@ struct CheckedWrites: Sendable {
         )
     }
 
-    /// The runs of the writes, and those writes that repeat an earlier one.
+    /// Groups the writes into runs of consecutive sequence numbers, and returns the indices of repeated writes too.
+    ///
+    /// Throws `identityConflict` if two writes share an identity but differ in content.
     private static func findRuns(_ writes: [OutstandingWrite]) throws(HoldfastError) -> ([Run], repeated: [Int]) {
         // If the sequences only rise, no identity is repeated, so the search for repetitions is not needed.
         var isRising = true

@@ -25,7 +25,7 @@ struct Checkpoint: ~Copyable {
         case foreignWriter
         /// The LMDB transaction was aborted before its commit, so the data file is unchanged.
         case dropped(HoldfastError)
-        /// The commit has failed.
+        /// LMDB's commit returned an error, so the changes may or may not have reached the disk.
         case commit(LMDBError)
     }
 
@@ -63,7 +63,7 @@ struct Checkpoint: ~Copyable {
         self.databases = databases
     }
 
-    /// Writes the rows that have changed.
+    /// Applies the memtable's changes to the LMDB transaction, table by table.
     private mutating func write(_ memtable: Memtable) throws(LMDBError) {
         for (table, changes) in memtable.tables.sorted(by: { $0.table.name < $1.table.name }) {
             try write(changes, table)
@@ -131,9 +131,9 @@ final class RunningCheckpoint: Sendable {
     private let result = Lock<Result<Void, Checkpoint.Failure>?>(nil)
     private let end = DispatchSemaphore(value: 0)
 
-    /// Starts the thread.
+    /// Starts a thread that writes `memtable`, which includes the journal records up to `record`, to the data file.
     ///
-    /// `last`: The number of the last checkpoint.
+    /// `last` is the LMDB transaction number of the previous checkpoint.
     init(
         _ memtable: Memtable,
         through record: UInt64,

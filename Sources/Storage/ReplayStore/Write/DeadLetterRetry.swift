@@ -2,7 +2,7 @@ package import RegionFailover
 import ReplayFormat
 internal import Zstd
 
-/// The dead letters of a selection that one transaction handles, in the order of their positions.
+/// As many of the selected dead letters as one transaction can retry or discard, in the order of their positions.
 struct DeadLetterBatch {
     /// The maximum number of dead letters in one transaction.
     fileprivate static let countMax = 16_384
@@ -63,17 +63,17 @@ struct DeadLetterRetry: Sendable {
         frames = PreparedFrame.frames(of: writes, rawBytes: bytes, enqueuedAt: now, codec: codec, level: level)
     }
 
-    /// The bytes of their blocks as stored.
+    /// The number of bytes that the requeued dead letters will occupy as stored blocks.
     var bytes: UInt64 { frames.reduce(0) { $0 + UInt64($1.storedBytes(isSkipping: false)) } }
-    /// Their raw bytes.
+    /// The uncompressed size in bytes of the dead letters' keys, values and clocks.
     var rawBytes: UInt64 { frames.reduce(0) { $0 + UInt64($1.rawBytes) } }
 }
 
 extension ReplayStore {
     /// Queues dead letters again, as many as fit into one transaction.
     ///
-    /// It takes only those before the position `end`. They get new positions at the end of their queue, and are not
-    /// checked for duplicates.
+    /// Only dead letters before the position `end` are requeued. They get new positions at the end of their queue, and
+    /// are not checked for duplicates.
     package func retryDead(
         _ region: RegionID,
         _ selection: DeadLetterSelection,
@@ -98,7 +98,7 @@ extension ReplayStore {
                 try check(&transaction)
                 return try transaction.retryDead(region, retry)
             }
-            // Another call has handled some of them in the meantime, so select again.
+            // A nil result means that a concurrent call has removed some of these dead letters, so select again.
             if let settled { return settled }
         }
     }
@@ -107,7 +107,7 @@ extension ReplayStore {
 extension StoreTransaction.Settled {
     /// Repeats `step` until it reports the last batch, and returns the number of dead letters that were handled.
     ///
-    /// If a step throws, the error's `count` is the number that the earlier steps handled.
+    /// If `step` throws, the error's `count` is the number of dead letters in the batches that had succeeded.
     package static func all(
         _ step: () async throws(HoldfastError) -> Self
     ) async throws(HoldfastError) -> UInt64 {

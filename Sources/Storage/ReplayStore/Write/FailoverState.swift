@@ -4,7 +4,7 @@ private import ReplayFormat
 
 /// The clocks of a standalone store; a replica's store gets its time from the log.
 package protocol ControllerTime: AnyObject, Sendable {
-    /// The controller's time.
+    /// The controller's current time, which can differ from the wall clock.
     var now: Timestamp { get }
     /// The time of the machine's wall clock.
     var wall: Timestamp { get }
@@ -18,18 +18,18 @@ package final class FailoverState: Sendable {
     private struct Machines: Sendable {
         var working: FailoverMachine
         var committed: FailoverMachine
-        /// Whether more than the machine's time may differ from the stored rows.
+        /// Whether the state machine may differ from its stored rows in anything other than its current time.
         var hasChanged = true
-        /// The state in the stored rows; nil before there are any.
+        /// The state machine as it is stored in the table `controller`; nil if it has not been stored yet.
         var stored: FailoverMachine.Snapshot?
-        /// The state that the rows have once the running transaction is durable.
+        /// The snapshot that the current transaction is writing, which becomes `stored` if it commits.
         var storing: FailoverMachine.Snapshot?
     }
 
     private let machines: Lock<Machines>
     private let time: (any ControllerTime)?
 
-    /// Begins with the machine's state on the disk.
+    /// Initialises both copies of the state machine from `machine`, the state that was loaded from the disk.
     ///
     /// `stored`: The state in the store's rows; nil for a store without rows.
     /// `time`: The clocks of a standalone store; nil for a replica's store, which gets its time from the log.
@@ -64,7 +64,8 @@ package final class FailoverState: Sendable {
         }
     }
 
-    /// Records a tick in memory; returns false if it may cause a state transition, which needs a transaction.
+    /// Runs one step of the failure detector in memory; returns false if it may cause a state transition, which needs a
+    /// transaction.
     package func noteTick() throws(HoldfastError) -> Bool {
         try withMachines { (machines, now) throws(FailoverError) in
             guard machines.working == machines.committed else { return false }
@@ -134,11 +135,11 @@ package final class FailoverState: Sendable {
         if let (snapshot, stored) = rows { try MachineRows.store(snapshot, over: stored, &transaction) }
     }
 
-    /// Notes that the transaction has committed, or was dropped.
+    /// Publishes the working copy of the state machine after a commit, or rolls it back after an abort.
     func ended(committed: Bool) {
         machines.withLock { machines in
             if committed, !machines.hasChanged, case nil = machines.storing {
-                // Only the time differs, and a copy of the machine would take longer.
+                // Only the time has changed, so advance it instead of copying the whole state machine.
                 machines.committed.advance(to: machines.working.time)
                 return
             }

@@ -58,7 +58,7 @@ final class GroupCommit: Sendable {
         if wakes { wake.signal() }
     }
 
-    /// Removes an append, if its transaction has not begun.
+    /// Removes an append whose transaction has not begun and returns its waiting task; nil if it is not staged.
     func cancel(_ call: AppendCall) -> WaitingTask<Answer>? {
         staged.withLock { $0.appends.remove(call) }
     }
@@ -99,9 +99,10 @@ final class GroupCommit: Sendable {
         }
     }
 
-    /// Refuses all further changes, because the state of the disk is unknown or the data file is damaged.
+    /// Makes the store refuse all further changes, because the state of the disk is unknown or the data file is
+    /// damaged.
     ///
-    /// Returns the error for these changes.
+    /// Returns the `poisoned` error that every later attempt to change the store will get.
     @discardableResult func poison(_ error: HoldfastError, _ logger: Logger) -> HoldfastError {
         let advice =
             error.code == .damaged
@@ -143,7 +144,9 @@ final class Completions: Sendable {
     /// The number of tasks that help to resume others; more would only contend with each other.
     private static let helpersMax = 8
 
-    /// Takes the waiting tasks without their calls, since a slow task would keep the bytes of all calls in memory.
+    /// Pairs each waiting task with its outcome.
+    ///
+    /// The appends themselves are not retained, because one slow task would keep all their payloads in memory.
     init(_ waiting: [WaitingTask<GroupCommit.Answer>], _ outcomes: [GroupCommit.Outcome]) {
         (self.waiting, self.outcomes) = (waiting, outcomes)
     }
@@ -185,7 +188,7 @@ extension GroupCommit {
         mutating func take(_ count: Int) -> Self {
             var taken = Self()
             swap(&taken, &self)
-            // About as many appends usually follow.
+            // The next batch usually has about as many appends as this one, so reserve that capacity.
             calls.reserveCapacity(taken.count)
             waiting.reserveCapacity(taken.count)
             if count < taken.count {
@@ -198,7 +201,7 @@ extension GroupCommit {
         }
     }
 
-    /// The result for one caller, with the results that it must first deliver to other callers.
+    /// The outcome of one caller's append, and any other callers that it must help to resume before it continues.
     struct Answer: Sendable {
         var outcome: Outcome
         var others: Completions?
@@ -207,22 +210,22 @@ extension GroupCommit {
     /// The outcome of an append; small, since it is copied several times.
     enum Outcome: Sendable {
         case queued([AppendReceipt])
-        /// The call's one write is queued at this position; its caller makes the receipt.
+        /// The append's only write was queued at `position`; the resumed caller builds the receipt from these values.
         case single(position: UInt64, transaction: UInt64)
         case refused(HoldfastError)
     }
 
-    /// Work other than an append, which runs in the transaction.
+    /// An operation other than an append, such as an acknowledgement, that runs in the shared transaction.
     struct Control: Sendable {
-        /// The largest possible size of each large value that it stores, in bytes.
+        /// An upper bound in bytes for each large value that the operation stores, used to reserve disk space.
         ///
-        /// Empty for work that only removes, or changes a few rows.
+        /// Empty for an operation that only deletes data or changes a few small rows.
         var puts: [Int] = []
         /// Whether the transaction must end with a checkpoint.
         var isCheckpoint = false
-        /// Runs in the transaction.
+        /// Performs the operation in the transaction.
         ///
-        /// If it returns an error and has changed nothing, only its caller gets the error.
+        /// If it returns an error without having changed anything, only its caller fails and the transaction continues.
         var run: @Sendable (inout StoreTransaction) -> HoldfastError?
         /// Called once when the transaction has ended, with the error, or with nil after a success.
         var end: @Sendable (HoldfastError?) -> Void
@@ -233,7 +236,7 @@ extension GroupCommit {
         var controls: [Control] = []
         var appends = Appends()
 
-        /// Whether the transaction may use the space that is kept for acknowledgements.
+        /// Whether the batch stores no writes or large values, and so may use the space reserved for acknowledgements.
         var onlyRemoves: Bool {
             // Swift would evaluate the key path `\.puts.isEmpty` at run time, with a thousand instructions.
             appends.isEmpty && controls.allSatisfy { $0.puts.isEmpty }
@@ -244,7 +247,7 @@ extension GroupCommit {
     struct Staged: Sendable {
         var controls: [Control] = []
         var appends = Appends()
-        /// The bytes that the waiting work stores; `Int.max` if some of the work can take long.
+        /// The number of bytes that the staged work will store; `Int.max` if it must run on the writer thread.
         private var bytes = 0
         /// Whether the writer thread is asleep, and whether that sleep has a timeout.
         private var isSleeping = false
@@ -276,10 +279,12 @@ extension GroupCommit {
             case end
         }
 
-        /// Adds to the bytes that the waiting work stores.
+        /// Adds `more` to the byte count of the staged work, saturating at `Int.max`.
         mutating func add(bytes more: Int) { bytes = more > .max - bytes ? .max : bytes + more }
 
-        /// Takes the batch for the caller to run if its request was the last one expected; otherwise returns nil.
+        /// Returns the staged batch if the caller that has just submitted should run the transaction on its own thread.
+        ///
+        /// That requires a small batch in which all expected requests have arrived. Otherwise the result is nil.
         mutating func lead() -> Work? {
             guard canBeLed, !isRunning, count >= expected, bytes < AppendCall.shortBytesMax else { return nil }
             return WaitingRequests.exist ? nil : take()
@@ -320,7 +325,10 @@ extension GroupCommit {
             return count == 0 ? .end : .run(take())
         }
 
-        /// Takes the work for one transaction: all controls, and appends in order up to the limits, but at least one.
+        /// Removes the next batch from the staged work: all control operations, and the oldest appends up to the
+        /// transaction's size limits.
+        ///
+        /// The first append is included even if it exceeds those limits.
         private mutating func take() -> Work {
             var (entries, size, end) = (0, 0, 0)
             while end < appends.count {

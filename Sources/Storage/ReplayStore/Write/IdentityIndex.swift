@@ -20,9 +20,9 @@ package struct IdentityIndex {
     }
 
     fileprivate struct Spans {
-        /// In the order of their positions.
+        /// The sequence ranges of one origin and incarnation, sorted by queue position.
         var all: [Span] = []
-        /// Whether the sequences also rise from span to span.
+        /// Whether each span's sequences are all higher than the previous span's, which allows a binary search.
         var isRising = true
     }
 
@@ -32,7 +32,7 @@ package struct IdentityIndex {
 
     package init() {}
 
-    /// Adds the writes at `positions`, which follow those in the index.
+    /// Indexes the identities of the writes at `positions`, which must come after all positions indexed so far.
     package mutating func add(_ identities: some Sequence<WriteIdentity>, at positions: ClosedRange<UInt64>) {
         var groups: [(log: Log, sequences: [UInt64])] = []
         var current = 0
@@ -48,7 +48,7 @@ package struct IdentityIndex {
         next = positions.upperBound + 1
     }
 
-    /// The ranges of positions where `identities` can be, in order.
+    /// Returns the ranges of queue positions that may contain any of `identities`, in ascending order.
     package func places(of identities: [WriteIdentity]) -> [ClosedRange<UInt64>] {
         var wanted: [Log: [UInt64]] = [:]
         for identity in identities {
@@ -68,9 +68,9 @@ package struct IdentityIndex {
 }
 
 extension IdentityIndex.Spans {
-    /// Adds sequences, in up to 16 spans where they are far apart.
+    /// Indexes sorted sequence numbers, and splits them at large gaps into up to 16 spans.
     ///
-    /// They are far apart if, for example, several counters number the writes of one incarnation.
+    /// Large gaps occur if, for example, several counters number the writes of one incarnation.
     fileprivate mutating func add(_ sequences: [UInt64], at positions: ClosedRange<UInt64>) {
         guard var low = sequences.first, let last = sequences.last else { return }
         let gap = max(1, (last - low) / 16)
@@ -118,7 +118,7 @@ final class WaitingWrites {
         let positions: ClosedRange<UInt64>
         let entries: FrameEntries
 
-        /// The lowest and the highest number of an origin in this block; nil if there is none.
+        /// The lowest and highest incarnation and sequence among this block's writes from `origin`; nil if it has none.
         func numbers(of origin: RegionID) -> ClosedRange<SeenRanges.Number>? {
             var range: ClosedRange<SeenRanges.Number>?
             for slot in 0..<entries.count {
@@ -134,12 +134,12 @@ final class WaitingWrites {
     /// If more entries than this are unindexed, a binary search by sequence is tried before the index is built.
     var readEntriesMax: UInt64 = 1 << 16
 
-    /// The blocks of the queue.
+    /// The index of the identities in the queue's blocks.
     var blocks = IdentityIndex()
-    /// The dead letters, in groups of up to 256.
+    /// The index of the identities of the dead letters, which are indexed in groups of up to 256.
     var letters = IdentityIndex()
-    /// The block that was read last, since the next call usually continues there.
+    /// The most recently decoded block, cached because the next search for a duplicate usually continues in it.
     var last: Block?
-    /// The position after the last match, where the next match is expected.
+    /// The queue position after the most recently matched original of a duplicate, where the next search starts.
     var expected: UInt64 = 0
 }

@@ -2,7 +2,7 @@ private import Platform
 package import RegionFailover
 internal import ReplayFormat
 
-/// The failover machine's snapshot, as rows of the table `controller`.
+/// Converts between a snapshot of the failover state machine and the rows of the table `controller`.
 package enum MachineRows {
     /// Writes the rows in which `snapshot` differs from `stored`; all of them when that is nil.
     static func store(

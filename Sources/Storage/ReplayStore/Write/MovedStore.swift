@@ -1,13 +1,13 @@
 package import RegionFailover
 internal import ReplayFormat
 
-// A store that has moved into a cluster is marked as a backup, so that earlier releases also refuse to change it. The
-// row `moved` of the superblock adds the name of the cluster.
+// A store that was migrated to a cluster is marked as a backup, so that even releases that know nothing of migration
+// refuse to change it. The superblock's row `moved` holds the name of the cluster.
 
 private let movedKey = Key.text("moved")
 
 extension StoreTransaction {
-    /// Makes the store refuse every later opening for writing; `cluster` describes where its data is now.
+    /// Marks the store as migrated to `cluster`, after which it can no longer be opened for writing.
     package mutating func markMoved(to cluster: String, at time: Timestamp) throws(HoldfastError) {
         (core.superblock.backedUp, core.superblockChanged) = (time, true)
         try put(Array(cluster.utf8), key: movedKey, in: .superblock)

@@ -4,9 +4,11 @@ package import RegionFailover
 package import ReplayFormat
 package import Zstd
 
-/// A frame that is ready to be stored, in any queue and at any position.
+/// A frame, meaning a group of encoded and possibly compressed entries, that is ready to be stored as a block.
+///
+/// It contains no queue number or position, so the same frame can be stored in several queues.
 package struct PreparedFrame: Sendable {
-    /// The frame, as a replicated log also has it.
+    /// The encoded bytes, in the form that a replicated log command also uses.
     let frame: LogFrame
     /// The number of the dictionary that compressed the frame; nil for none.
     let dictionary: UInt32?
@@ -40,7 +42,8 @@ package struct PreparedFrame: Sendable {
 
     /// The size up to which a single write is stored uncompressed if there is no dictionary.
     ///
-    /// Compressing it would take a third of its transaction's time and save little. A compaction compresses it later.
+    /// Compressing such a write would take a third of its transaction's time and save little space. A compaction
+    /// compresses it later.
     private static let loneBytesMax = 1 << 10
 
     /// Whether a frame of this single write is certain to be stored uncompressed.
@@ -48,7 +51,7 @@ package struct PreparedFrame: Sendable {
         level == 0 || contentBytesMax(write.rawBytes) <= loneBytesMax && codec.newestDictionary == nil
     }
 
-    /// Encodes and compresses `writes`, with the store's newest dictionary if they are few.
+    /// Encodes and compresses `writes`, using the store's newest zstd dictionary if there are at most 64 of them.
     ///
     /// `isThorough`: Whether to compress even a short write, with and without the dictionary, and to keep the shorter
     /// frame.
@@ -73,7 +76,7 @@ package struct PreparedFrame: Sendable {
         self.frame = LogFrame(isCompressed: frame != nil, contentLength: content.count, bytes: frame ?? content)
     }
 
-    /// Encodes and compresses entries that each have their own time.
+    /// Encodes and compresses entries that each have their own enqueue time.
     package init(_ entries: [FrameContent.Entry], codec: FrameCodec, level: Int, isThorough: Bool = false) {
         let times = entries.map(\.enqueuedAt)
         self.init(entries.map(\.write)[...], enqueuedAt: times, codec: codec, level: level, isThorough: isThorough)
@@ -86,8 +89,8 @@ package struct PreparedFrame: Sendable {
 
     /// The header for a block with this frame, at a position in a queue.
     ///
-    /// `chain`: The digest before the block's first entry; on return, the digest after its last entry.
-    /// `skipped`: Whether each entry is skipped, because the queue already had it; at least one must not be.
+    /// `chain` is the queue's running digest before the block's first entry, and is advanced past its last entry.
+    /// `skipped` flags the entries that are left out as duplicates; at least one entry must remain.
     package func header(
         store: StoreID,
         queue: UInt32,
@@ -120,9 +123,9 @@ package struct PreparedFrame: Sendable {
     /// An upper bound on the bytes that a write with `rawBytes` takes in a frame before compression.
     static func contentBytesMax(_ rawBytes: Int) -> Int { rawBytes + 150 }
 
-    /// The frames of a call: at most 256 entries and 64 KiB in each; a larger entry has a frame of its own.
+    /// Splits the writes of one append into frames of at most 256 entries and 64 KiB, and encodes them.
     ///
-    /// `rawBytes`: The raw bytes of all writes.
+    /// A write that is larger than that gets a frame of its own. `rawBytes` is the uncompressed size of all writes.
     static func frames(
         of writes: [OutstandingWrite],
         rawBytes: Int,
@@ -192,7 +195,7 @@ package struct LogFrame: Sendable, Hashable {
         return try FrameEntries(reading: codec.content(of: bytes.span, count: contentLength))
     }
 
-    /// Appends the frame to a command.
+    /// Serialises the frame at the end of `bytes`, the encoding of a replicated log command.
     package func append(to bytes: inout [UInt8]) {
         bytes.append(isCompressed ? 1 : 0)
         bytes.append(varint: UInt64(contentLength))

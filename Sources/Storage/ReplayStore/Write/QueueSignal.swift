@@ -9,13 +9,13 @@ package final class QueueSignal: Sendable {
     }
 
     private struct State: Sendable {
-        /// How often each queue has changed.
+        /// One change counter for each queue.
         private var versions: [UInt64] = []
         /// The index in `versions` of each region's queue.
         private var places: [RegionID: Int] = [:]
-        /// How often any queue has changed.
+        /// The total number of changes to all queues.
         var changes: UInt64 = 0
-        /// How often all tasks were woken.
+        /// The number of calls to `wakeAll()`, which is added to every version so that each call counts as a change.
         var wakes: UInt64 = 0
         var waiters: [UInt64: Waiter] = [:]
         var nextWaiter: UInt64 = 0
@@ -29,9 +29,9 @@ package final class QueueSignal: Sendable {
 
         /// Increments the version of a queue.
         ///
-        /// `known` is the index of that version, or nil if the caller does not have it yet.
+        /// `known` is the queue's index in `versions`, or nil if the caller does not know it yet.
         ///
-        /// - Returns: The index, which saves the next call a dictionary lookup.
+        /// - Returns: That index, which the caller can pass next time to save a dictionary lookup.
         @discardableResult
         mutating func change(_ region: RegionID, at known: Int? = nil) -> Int {
             let place = known ?? places[region] ?? versions.count
@@ -72,7 +72,7 @@ package final class QueueSignal: Sendable {
         for continuation in woken { continuation.resume() }
     }
 
-    /// Wakes the tasks that wait for one queue, to check again.
+    /// Wakes the tasks that wait for this region's queue or for any queue, so that they recheck their conditions.
     package func wake(_ region: RegionID) {
         let woken = state.withLock { state -> [CheckedContinuation<Void, Never>] in
             state.change(region)
@@ -82,7 +82,7 @@ package final class QueueSignal: Sendable {
         for continuation in woken { continuation.resume() }
     }
 
-    /// Wakes all tasks, to check again.
+    /// Wakes all waiting tasks, so that they recheck their conditions.
     package func wakeAll() { wakeAll { $0.wakes += 1 } }
 
     /// Wakes all tasks; later waits return at once.
@@ -97,7 +97,7 @@ package final class QueueSignal: Sendable {
         for continuation in woken { continuation.resume() }
     }
 
-    /// Returns once the queue has changed since `version`, when the task is cancelled, or when the store has ended.
+    /// Returns once the queue has changed since `version`, the task is cancelled, or the store is closed or poisoned.
     package func wait(for region: RegionID?, after version: UInt64) async {
         let number = state.withLock { state -> UInt64 in
             state.nextWaiter += 1

@@ -6,30 +6,34 @@ package import ReplayFormat
 /// It includes the changes of the running transaction.
 package final class QueueState {
     let region: RegionID
-    /// The key of its row.
+    /// The key of the queue's row in the table `regions`.
     let key: [UInt8]
     /// The table with the identities that the queue has accepted.
     let seenTable: Table
     package var row: RegionRow
-    /// The identities of each origin that has appended since the store was opened.
+    /// The deduplication state of each origin that has appended to this queue since the store was opened.
     private(set) var seen: [SeenState] = []
     private var seenByOrigin: [RegionID: SeenState] = [:]
-    /// The identities that were asked for last, since the next call usually has the same origin.
+    /// The most recently used element of `seen`, cached because the next append usually has the same origin.
     private var lastSeen: SeenState?
     lazy var counters = QueueCounters(region)
     /// The index of the queue's version in ``QueueSignal``; nil until its first change.
     var signalPlace: Int?
     /// A cache of the decoded head block, which successive small acknowledgements would otherwise decode repeatedly.
     var headEntries: HeadEntries?
-    /// The small blocks since the last checkpoint, which the next one merges.
+    /// The small blocks that were appended since the last checkpoint, which are merged before the next checkpoint.
     var smallBlocks = SmallBlocks()
-    /// The last checkpoint whose data file was found to have no block beyond the queue's end; 0 for none.
+    /// The number of the last checkpoint at which the data file was verified to have no block key beyond the end of
+    /// this queue; 0 for none.
+    ///
+    /// It limits that check to one per checkpoint.
     var endCheckpoint: UInt64 = 0
     /// The index of undelivered writes, which is built on demand to compare duplicates with their originals.
     lazy var waiting = WaitingWrites()
-    /// The origin of the writes that the store numbers for this queue; nil until the first of them.
+    /// The origin in the identities that the store itself assigns for this queue; nil until it first assigns one.
     var ownOrigin: RegionID?
-    /// The lowest sequence for these writes since the store was opened; nil until the first of them.
+    /// The lower bound for the sequence numbers that the store assigns under `ownOrigin`; nil until it first assigns
+    /// one after being opened.
     var numbersFrom: UInt64?
 
     /// Whether this queue was removed; the region may have a new one.
@@ -37,7 +41,7 @@ package final class QueueState {
 
     // MARK: The running transaction
 
-    /// Single writes that are not in a frame yet; none are left when the transaction commits.
+    /// Writes from single-write appends that are buffered to share a frame, and are stored before the commit.
     var singles = Singles()
     /// Whether the transaction uses the queue.
     var isTouched = false
@@ -55,13 +59,13 @@ package final class QueueState {
         self.row = row
     }
 
-    /// The identities of an origin; nil if it has not appended since the store was opened.
+    /// Returns the cached deduplication state of `origin`; nil if it has not been loaded yet.
     func seen(of origin: RegionID) -> SeenState? {
         if lastSeen?.origin != origin { lastSeen = seenByOrigin[origin] }
         return lastSeen
     }
 
-    /// Keeps the identities of an origin that were read from the rows.
+    /// Caches the deduplication state of `origin`, which the caller has read from the table `seen`, and returns it.
     func load(_ ranges: SeenRanges, of origin: RegionID) -> SeenState {
         let state = SeenState(origin, ranges)
         var all = exchange(&seen, with: [])
@@ -77,7 +81,7 @@ package final class QueueState {
     }
 }
 
-/// The sizes and times of a block's entries, which are needed to move the head.
+/// The decoded sizes and enqueue times of the entries in a queue's first block, for removing only part of that block.
 struct HeadEntries {
     let firstPosition: UInt64
     let rawBytes: [Int]
@@ -91,13 +95,13 @@ struct HeadEntries {
     }
 }
 
-/// The identities that a queue has accepted from one origin, changed in place.
+/// The deduplication state of one origin in one queue, held in a class so that it can be updated in place.
 final class SeenState {
     let origin: RegionID
     var ranges: SeenRanges
     /// The highest incarnation for which a call consisting only of duplicates has been logged; nil for none.
     private var reportedIncarnation: UInt64?
-    /// The key of the range that was stored last, since most transactions extend the same range.
+    /// The encoded key of the last stored sequence range, cached because most transactions extend the same range.
     private var lastKey: (number: SeenRanges.Number, bytes: [UInt8])?
 
     init(_ origin: RegionID, _ ranges: SeenRanges) {
@@ -121,11 +125,11 @@ final class SeenState {
     }
 }
 
-/// Writes from calls with one write each, which share a frame.
+/// A buffer that collects the writes of single-write appends, so that they can be encoded as one frame.
 struct Singles {
     private(set) var writes: [OutstandingWrite] = []
     private(set) var enqueuedAt: [Timestamp] = []
-    /// An upper bound on the bytes that their block takes; 0 without writes.
+    /// An upper bound on the stored size in bytes of the block for these writes; 0 if the buffer is empty.
     private(set) var bytes = 0
 
     var count: Int { writes.count }

@@ -3,33 +3,33 @@ internal import ReplayFormat
 
 /// The suspected duplicates in one call, each matched with the undelivered write that has the same identity.
 struct RepeatedWrites {
-    /// The waiting write with the same identity: a queued entry or a dead letter.
+    /// The original of a suspected duplicate: the queued entry or dead letter that has the same identity.
     struct Match {
         var position: UInt64
         var isDeadLetter: Bool
-        /// The parts in which it differs from the write of the call; usually none.
+        /// The fields in which the original differs from the newly appended write; empty for a true duplicate.
         var differences: [OutstandingWrite.Part]
     }
 
     struct Write {
-        /// The index of the write in the call.
+        /// The index of this write among all writes of the append.
         let index: Int
         let identity: WriteIdentity
         /// Whether the identity is older than the deduplication window.
         let isForgotten: Bool
-        /// The waiting write with the same identity; nil until it is found.
+        /// The queued entry or dead letter with the same identity; nil until it is found.
         fileprivate(set) var match: Match?
     }
 
     private let call: AppendCall
-    /// The index of each frame's first write.
+    /// For each frame of the append, the index of its first write among all writes of the append.
     private let frameStarts: [Int]
-    /// In the order of the call.
+    /// The suspected duplicates, in the order in which they appear in the append.
     private(set) var writes: [Write] = []
     private var openCount = 0
-    /// The index of each identity in `writes`; empty until a match comes out of order.
+    /// The index of each identity in `writes`, which is built only when a lookup misses the write at `next`.
     private var places: [WriteIdentity: Int] = [:]
-    /// The index in `writes` of the next expected match, since a call is usually repeated in its own order.
+    /// The index in `writes` that is expected to match next, since a retry usually keeps the original order.
     private var next = 0
 
     init(_ call: AppendCall) {
@@ -46,22 +46,23 @@ struct RepeatedWrites {
         openCount += 1
     }
 
-    /// Whether every write has a match.
+    /// Whether the original of every suspected duplicate has been found.
     var isDone: Bool { openCount == 0 }
 
-    /// The first write, if no write has a match: all of them have left the queue.
+    /// The identity of the first suspected duplicate if all their originals have left the queue; otherwise nil.
     var departed: WriteIdentity? { openCount == writes.count ? writes.first?.identity : nil }
 
-    /// The identities that have no match yet.
+    /// The identities of the suspected duplicates whose originals have not been found yet.
     var open: [WriteIdentity] { writes.filter { $0.match == nil }.map(\.identity) }
 
-    /// The first identity that has no match yet.
+    /// The identity of the first suspected duplicate whose original has not been found yet.
     var firstOpen: WriteIdentity? { writes.first { $0.match == nil }?.identity }
 
     // MARK: Comparing
 
-    /// Compares the writes with a block's entries from the position `head` on, and returns the position of the last
-    /// match.
+    /// Matches the suspected duplicates with the block's entries at or after the position `head`.
+    ///
+    /// Returns the position of the last entry that matched, or nil if none did.
     mutating func compare(with block: WaitingWrites.Block, from head: UInt64) -> UInt64? {
         var last: UInt64?
         let first = block.positions.lowerBound
@@ -77,7 +78,7 @@ struct RepeatedWrites {
         return last
     }
 
-    /// Compares the writes with one waiting write.
+    /// Records `waiting`, a queued entry or dead letter, as the original of the suspected duplicate with its identity.
     mutating func compare(with waiting: OutstandingWrite, at position: UInt64, isDeadLetter: Bool) {
         guard let place = place(of: waiting.identity) else { return }
         let differences = waiting.differences(from: write(at: writes[place].index))
@@ -97,7 +98,7 @@ struct RepeatedWrites {
         next = place + 1
     }
 
-    /// A write of the call.
+    /// Returns the append's write at `index`, decoding it from its frame if necessary.
     private func write(at index: Int) -> OutstandingWrite {
         if let single = call.single.first { return single }
         let frame = frameStarts.partitionPoint { $0 > index } - 1
@@ -153,7 +154,7 @@ extension HoldfastError {
         return error
     }
 
-    /// The error for a write that differs from the waiting write with the same identity.
+    /// The error for a write that differs from the queued entry or dead letter with the same identity.
     fileprivate static func conflict(
         _ region: RegionID,
         _ write: RepeatedWrites.Write,

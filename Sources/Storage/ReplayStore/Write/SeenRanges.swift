@@ -32,26 +32,26 @@ package struct SeenRanges: Sendable {
         var incarnation: UInt64
         var first: UInt64
         var last: UInt64
-        /// Whether the table has a row for the range's first number.
+        /// Whether the table `seen` has a row whose key is this range's incarnation and first sequence.
         var isStored = false
-        /// Whether this row is missing or out of date.
+        /// Whether the range's row must be written, because it is missing or out of date.
         var isChanged = false
 
         var number: Number { Number(incarnation: incarnation, sequence: first) }
     }
 
-    /// The greatest number that may have been forgotten; nil if none was.
+    /// The highest incarnation and sequence that was evicted from the deduplication window; nil if none was.
     package private(set) var floor: Number?
     private var ranges: [Range] = []
     private var incarnations = 0
 
-    /// The numbers of the first and the last changed range.
+    /// The starts of the lowest and the highest range whose rows must be written; nil if there are none.
     private var changed: ClosedRange<Number>?
-    /// The first numbers of stored ranges that were removed, or that have another first number.
+    /// The old starts of stored ranges that were removed or now start elsewhere, whose rows must be deleted.
     ///
     /// No range begins at one of these numbers again, because no identity is accepted twice.
     private var gone: [Number] = []
-    /// Whether the floor changed.
+    /// Whether ``floor`` has changed since it was last stored.
     package private(set) var floorChanged = false
 
     package init(floor: Number?) { self.floor = floor }
@@ -82,7 +82,7 @@ package struct SeenRanges: Sendable {
     /// The indexes from the first to the last changed range, with all ranges between them.
     private var changedIndices: Swift.Range<Int> {
         guard let changed else { return 0..<0 }
-        // If the range that begins at this number was not trimmed, `indexAfter` gives the index behind it.
+        // If the lowest changed range was not evicted, `indexAfter` returns the index after it, so subtract one.
         return max(0, indexAfter(changed.lowerBound) - 1)..<indexAfter(changed.upperBound)
     }
 
@@ -94,13 +94,13 @@ package struct SeenRanges: Sendable {
         (changed, gone, floorChanged) = (nil, [], false)
     }
 
-    /// Adds a stored range; call it in the order of the keys.
+    /// Adds a range that was read from the table `seen`; ranges must be loaded in key order.
     package mutating func load(incarnation: UInt64, first: UInt64, last: UInt64) {
         if ranges.last?.incarnation != incarnation { incarnations += 1 }
         ranges.append(Range(incarnation: incarnation, first: first, last: last, isStored: true))
     }
 
-    /// The greatest number that was accepted; nil if there is none.
+    /// The highest incarnation and sequence that was accepted; nil if there is none.
     var last: Number? { ranges.last.map { Number(incarnation: $0.incarnation, sequence: $0.last) } }
 
     /// How many identities are remembered.
@@ -138,7 +138,7 @@ package struct SeenRanges: Sendable {
         return !contains(number)
     }
 
-    /// Whether none of the sequences from `first` to `last` was accepted, or forgotten.
+    /// Whether all sequences from `first` to `last` are certainly new: above the floor, and in no accepted range.
     func isNew(incarnation: UInt64, first: UInt64, last: UInt64) -> Bool {
         if let floor, Number(incarnation: incarnation, sequence: first) <= floor { return false }
         let index = indexAfter(Number(incarnation: incarnation, sequence: last))
@@ -147,8 +147,9 @@ package struct SeenRanges: Sendable {
         return range.incarnation != incarnation || range.last < first
     }
 
-    /// Accepts an identity, and forgets the lowest ones beyond the limits; false if it is not new, and then nothing has
-    /// changed.
+    /// Records a new identity, and evicts the lowest ranges if that exceeds the limits.
+    ///
+    /// Returns false, and changes nothing, if the identity was accepted before or is at or below the floor.
     mutating func accept(incarnation: UInt64, sequence: UInt64) -> Bool {
         guard isNew(incarnation: incarnation, first: sequence, last: sequence) else { return false }
         insert(incarnation: incarnation, first: sequence, last: sequence)
@@ -185,7 +186,9 @@ package struct SeenRanges: Sendable {
         }
     }
 
-    /// Forgets the lowest ranges until the limits hold; the floor rises to the end of each forgotten range.
+    /// Evicts the lowest ranges until at most `rangesMax` ranges and `incarnationsMax` incarnations remain.
+    ///
+    /// The floor rises to the end of the last evicted range.
     package mutating func trim(
         rangesMax: Int = StoreLimits.seenRangesMax,
         incarnationsMax: Int = StoreLimits.seenIncarnationsMax

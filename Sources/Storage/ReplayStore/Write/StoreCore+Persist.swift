@@ -58,8 +58,9 @@ extension StoreCore {
     /// Writes the running transaction to the journal; false if it needs a checkpoint instead.
     private func record(onlyRemoves: Bool) throws(PersistFailure) -> Bool {
         if hasBypassedJournal {
-            // A running copy may have read the data file before the last transaction. If it then found this one in the
-            // journal, it would contain this transaction without its predecessor.
+            // Another program that is copying the store may have read the data file before the previous transaction,
+            // which bypassed the journal. Journalling this transaction could put it in the copy without its
+            // predecessor.
             guard !copies.isCopying() else { return false }
             hasBypassedJournal = false
         }
@@ -117,8 +118,8 @@ extension StoreCore {
             noteJournal(keepsJournal ? journal.id : nil)
             try writeCheckpoint()
         } catch {
-            // Keep the new journal files if the commit may be on disk, because recovery needs every file that it refers
-            // to.
+            // Keep the new journal files if the commit may be on disk: its superblock would refer to the journal, so
+            // recovery would need them.
             if hasNewJournal, !error.isOutcomeUnknown { journal.remove() }
             throw error
         }
@@ -131,7 +132,8 @@ extension StoreCore {
             do throws(PersistFailure) {
                 try writeCheckpoint()
             } catch {
-                // The transaction is already durable. If the disk is full, the next checkpoint does this.
+                // The transaction is already durable, so ignore a failure such as a full disk. The next checkpoint
+                // overwrites the older meta page.
                 if error.isOutcomeUnknown { throw error }
             }
         }
@@ -172,12 +174,13 @@ extension StoreCore {
         }
     }
 
-    /// Notes in the superblock which journal has the changes after the running transaction.
+    /// Records in the superblock the ID of the journal that will hold the changes after the current transaction.
     private func noteJournal(_ id: JournalMetadata.ID?) {
         for row in journalRows(id, after: lastTransaction + 1) { change(row) }
     }
 
-    /// The rows of the superblock for a checkpoint of all changes up to `transaction`.
+    /// Returns the superblock rows that tell recovery where to resume after a checkpoint of all changes up to
+    /// `transaction`.
     ///
     /// `id`: The journal that gets the later changes; nil if there is none.
     private func journalRows(_ id: JournalMetadata.ID?, after transaction: UInt64) -> [RowChange] {
@@ -197,7 +200,7 @@ extension StoreCore {
             do throws(LMDBError) { try stored.renew(databases) } catch { throw .commit(error) }
         } catch {
             let failure = failure(error, after: last)
-            // The disk is full: release the pages that are pinned for a copy in progress, and retry.
+            // If the disk is full, release the pages that are pinned for an external copy of the store, and retry.
             guard failure.error.code == .full, copies.giveWay() else { throw failure }
             return try writeCheckpoint()
         }
@@ -239,7 +242,7 @@ extension StoreCore {
     func startCheckpoint() {
         var changes = memtable
         for row in journalRows(journal.id, after: lastTransaction) { changes.apply(row) }
-        // Called for its side effect: if a copy is in progress, it pins the pages of the current commit.
+        // Called for its side effect: if another program is copying the store, this pins the current commit's pages.
         _ = copies.isCopying()
         do throws(SystemError) {
             running = try RunningCheckpoint(

@@ -23,7 +23,7 @@ package final class StoreCore {
     private(set) var memtable = Memtable()
     /// The background checkpoint in progress; nil if there is none.
     var running: RunningCheckpoint?
-    /// Whether the small blocks since the last checkpoint were merged, so that the next one can start.
+    /// Whether all small blocks since the last checkpoint have been merged, so that the next checkpoint can start.
     var hasMerged = false
     /// The changes since the background checkpoint began, which become the memtable when it finishes.
     private var later: Memtable?
@@ -38,7 +38,7 @@ package final class StoreCore {
     /// The state that other threads need to read the store, as of the last commit.
     let catalog: Lock<StoreCatalog>
     var queues: [RegionID: QueueState] = [:] { didSet { lastQueue = nil } }
-    /// The queue that was asked for last, since the next call is usually for the same one.
+    /// The most recently used queue, cached because the next call is usually for the same region.
     private var lastQueue: QueueState?
     /// The fencing epoch, cached so that an append with a stale epoch can be rejected.
     package var epoch: UInt64 = 0
@@ -46,20 +46,20 @@ package final class StoreCore {
     var totalLimits = TotalLimits.unlimited
     /// The failover machine; nil for a replica's store whose log has configured no deployment yet.
     package var failover: FailoverState? { didSet { takeCapacity() } }
-    /// How many events are kept.
+    /// The maximum number of failover events that the history retains.
     var historyCapacity = 0
     var nextEvent: UInt64 = 1
     var historyCount: UInt64 = 0
     /// The latest changes of the acting primary, of regions' states and of the configuration, which are kept longer
     /// than the history.
     var changesKept = RetainedChanges()
-    /// The error for appends that need room while the disk is full; otherwise nil.
+    /// The error for an append that would store new writes while the disk is full; nil if the disk has space.
     var spaceRefusal: HoldfastError?
-    /// Whether the last process closed the store.
+    /// Whether the previous process closed the store cleanly, as opposed to crashing.
     var wasClosed = true
     /// Whether all leaf pages have been verified since the store was opened, showing that no two values share a page.
     var arePagesVerified = false
-    /// The number of the last transaction in this state.
+    /// The number of the last committed transaction.
     var lastTransaction: UInt64 = 0
 
     // MARK: The running transaction
@@ -71,9 +71,10 @@ package final class StoreCore {
     var keptChanged = false
     /// Whether the transaction commits even without changes.
     var isTouched = false
-    /// Whether all appends of the transaction fit together, so that none of them needs a check of its own.
+    /// Whether all appends of the transaction together fit within the queue limits, so that their individual capacity
+    /// checks can be skipped.
     var hasRoomForAll = false
-    /// How many changes there are to commit.
+    /// The number of changes that the transaction has made; if it is 0, there is nothing to commit.
     var changes = 0
     /// The failure that aborts the whole transaction, not only the call that caused it; nil if there is none.
     var failure: HoldfastError?
@@ -166,7 +167,7 @@ package final class StoreCore {
         if running != nil { applyLater(change) }
     }
 
-    /// Deletes neighbouring pairs that were appended since the last checkpoint.
+    /// Deletes adjacent key-value pairs that were appended since the last checkpoint, and so are only in the memtable.
     func deleteAppended(_ keys: [[UInt8]], in table: Table) {
         precondition(running == nil, "a running checkpoint has some of the pairs")
         for key in keys { note(RowChange(.delete, table, key: key)) }
@@ -181,7 +182,7 @@ package final class StoreCore {
         self.later = later
     }
 
-    /// Replaces the value of a pair that was put since the last checkpoint; false if there is none.
+    /// Replaces the value of a key that was written since the last checkpoint; returns false if there is no such key.
     func replace(_ value: [UInt8], key: [UInt8], in table: Table) -> Bool {
         var memtable = exchange(&self.memtable, with: Memtable())
         let isReplaced = memtable.replace(value, key: key, in: table)
@@ -270,7 +271,7 @@ package final class StoreCore {
     func load() throws(HoldfastError) {
         let (databases, unknown) = try openDatabases()
         try engine { () throws(LMDBError) in try stored.renew(databases) }
-        // Replay the journal before reading any other row, because it may have a newer value for a damaged one.
+        // Replay the journal before reading any other row, because it may replace a row that is damaged on disk.
         var view = try StoreView.open(rows, unknown)
         if let note = view.superblock.journal, note.id != nil {
             (memtable, journal.last) = try JournalRecords.memtable(note, in: journal.directory, besideWriter: false)
@@ -285,8 +286,8 @@ package final class StoreCore {
     ///
     /// It also returns the name of the first database that is not a table of a store.
     ///
-    /// It uses a write transaction and commits it, which changes nothing on the disk. LMDB would close the handles at
-    /// the end of any other transaction.
+    /// Although nothing changes on the disk, this uses a write transaction and commits it, because LMDB would close the
+    /// database handles at the end of any other transaction.
     private func openDatabases() throws(HoldfastError) -> (databases: [Table: Database], unknown: String?) {
         let lmdb = try engine { () throws(LMDBError) in try environment.beginWrite() }
         var names: [String] = []
@@ -337,7 +338,9 @@ package struct StoreCatalog: Sendable {
     private(set) var databases: [Table: Database] = [:]
     /// The number of the last checkpoint.
     private(set) var checkpoint: UInt64 = 0
-    /// The changes since the last checkpoint, and those since the running one began, without those in `recent`.
+    /// The changes since the last checkpoint, except those still in `recent`.
+    ///
+    /// `later` holds only the changes since the background checkpoint began, and is nil if none is in progress.
     private var memtable: Memtable
     private var later: Memtable?
     /// The latest committed changes, which are applied to the memtables lazily, when a reader asks for them.
@@ -372,7 +375,8 @@ package struct StoreCatalog: Sendable {
         }
     }
 
-    /// All changes since the last checkpoint, and those since the running one began.
+    /// Applies `recent`, and returns the changes since the last checkpoint and those since the background checkpoint
+    /// began, if one is in progress.
     var present: (memtable: Memtable, later: Memtable?) {
         mutating get {
             for change in recent {

@@ -115,14 +115,17 @@ struct StoreJournal: ~Copyable {
         return true
     }
 
-    /// The mark that is stored in each record written after the data file's commit `commit`.
+    /// Returns the tag that is stored in each journal record written after LMDB commit `commit`: that number's low 32
+    /// bits.
     ///
-    /// If the data file has lost its `journal` row, recovery uses the marks to decide which records to replay.
+    /// If the data file has lost its `journal` row, recovery uses these tags to decide which records to replay.
     static func mark(_ commit: UInt64) -> UInt32 { UInt32(truncatingIfNeeded: commit) }
 
     // MARK: Checkpoints
 
-    /// Creates the journal's files if they are due, before the checkpoint that first refers to them.
+    /// Creates the journal's files if there are none and enough small transactions have run.
+    ///
+    /// Call it before the checkpoint that will first refer to the journal.
     ///
     /// - Returns: Whether files were created.
     mutating func makeWhereDue() -> Bool {
@@ -144,7 +147,7 @@ struct StoreJournal: ~Copyable {
         }
     }
 
-    /// Whether it is time for the next checkpoint.
+    /// Whether a checkpoint is due because a journal file has filled up.
     var needsCheckpoint: Bool {
         switch journal {
         case .some(let journal): !isInTheWay && journal.hasFullFile
@@ -169,7 +172,7 @@ struct StoreJournal: ~Copyable {
 
     private static let transactionsAfterFullDisk = 1000
 
-    /// Removes the journal's files, once the data file has everything.
+    /// Removes the journal's files; all their records must already be durable in the data file.
     mutating func remove() {
         isInTheWay = false
         if journal.take() != nil { FaultPoint.reach(.journalEnd) }

@@ -20,7 +20,7 @@ extension StoreTransaction {
     ///
     /// If it does not, each call is checked individually.
     func findRoomForAll(_ calls: [AppendCall]) {
-        // Ignore an error here: the call that causes it gets it later.
+        // An error only disables the shortcut: the append that caused it gets the same error from its own check.
         core.hasRoomForAll =
             core.spaceRefusal == nil && !core.isReplicated && !core.superblock.hasWAL && (try? fit(calls)) == true
     }
@@ -58,7 +58,9 @@ extension StoreTransaction {
         return try totalExcess(needs).isEmpty
     }
 
-    /// Whether a queue has room for writes that were appended within `times`.
+    /// Whether a queue can take `entries` more entries of `bytes` bytes in total without dropping any.
+    ///
+    /// `times` spans the enqueue times of the new entries, which matter for the age limit.
     private func fits(
         _ region: RegionID,
         bytes: UInt64,
@@ -66,7 +68,7 @@ extension StoreTransaction {
         _ times: ClosedRange<Timestamp>
     ) throws(HoldfastError) -> Bool {
         let queue = try queue(region)
-        // The first write may exceed the age limit by the time of the last one.
+        // If the batch spans more than the age limit, its first write has expired by the time its last one is queued.
         if let age = queue.row.limits.ageMaxMilliseconds,
             times.lowerBound < times.upperBound.advanced(by: -Int64(clamping: age))
         {
@@ -111,9 +113,10 @@ extension StoreTransaction {
         return first..<first + UInt64(accepted)
     }
 
-    /// Queues a call's writes for each of its regions: for all of them, or for none.
+    /// Atomically queues the writes of an append for all of its regions.
     ///
-    /// `toWAL`: Whether the writes are entries of the write-ahead log, which is all that a store with one accepts.
+    /// `toWAL` says that the writes are entries of the write-ahead log. A store that uses write-ahead replication
+    /// rejects all other appends.
     package mutating func append(_ call: AppendCall, toWAL: Bool = false) throws(HoldfastError) -> [AppendReceipt] {
         guard toWAL || !core.superblock.hasWAL else { throw .bypassesWAL }
         if let expected = call.ifEpoch, expected != core.epoch {
@@ -172,10 +175,10 @@ extension StoreTransaction {
         }
     }
 
-    /// An upper bound on the bytes of the call that count against the limits of one queue.
+    /// An upper bound on the bytes that this append counts against the limits of one queue.
     ///
-    /// In a replica's store these are the raw bytes, otherwise the bytes as stored. A single write is not compressed
-    /// yet, so its size is an upper limit.
+    /// A replica counts uncompressed bytes, and a standalone store counts stored bytes. A single write has not been
+    /// encoded yet, so its worst-case size is used.
     private func bytesMax(_ call: AppendCall, without duplicates: [Int]) -> UInt64 {
         if core.isReplicated { return UInt64(call.rawBytes(without: duplicates)) }
         if !call.single.isEmpty {
@@ -202,8 +205,9 @@ extension StoreTransaction {
         return admission
     }
 
-    /// Returns the sorted indices of the call's duplicates, and the first one's identity if no original is still
-    /// stored.
+    /// Returns the sorted indices of the append's writes that are duplicates.
+    ///
+    /// `departed` is the identity of the first previously accepted write if all their originals have left the queue.
     private mutating func findDuplicates(
         _ call: AppendCall,
         _ queue: QueueState
@@ -291,7 +295,7 @@ extension StoreTransaction {
 
     // MARK: Identities
 
-    /// The identities that a queue has accepted from one origin, read at the first use.
+    /// Returns a queue's deduplication state for `origin`, and loads it from the table `seen` on first use.
     mutating func seen(_ queue: QueueState, _ origin: RegionID) throws(HoldfastError) -> SeenState {
         if let known = queue.seen(of: origin) { return known }
         let table = Table.seen(queue.row.number)
@@ -314,14 +318,14 @@ extension StoreTransaction {
         return queue.load(seen, of: origin)
     }
 
-    /// Notes the identities of the call's accepted writes.
+    /// Adds the identities of the append's accepted writes to the queue's deduplication state.
     private func remember(_ call: AppendCall, _ admission: Admission) {
         guard admission.accepted > 0 else { return }
         var nextDuplicate = 0
         let (duplicates, runs) = (admission.duplicates, call.runs)
         for run in runs {
             let seen = admission.queue.seen(of: run.origin)
-            // The parts of the run between its duplicates.
+            // Record each stretch of consecutive sequences between this run's duplicates as one range.
             var start = run.firstIndex
             let end = run.firstIndex + run.count
             func take(upTo stop: Int) {
@@ -356,9 +360,9 @@ extension StoreTransaction {
         }
     }
 
-    /// Writes the changed rows of one origin.
+    /// Writes the changed deduplication rows of one origin.
     ///
-    /// `ranges`: Those of `seen`. Swift checks the access to them only once, for the whole call.
+    /// `ranges` is `seen.ranges`. Passing it `inout` makes Swift check exclusive access once instead of at each use.
     private mutating func store(
         _ ranges: inout SeenRanges,
         of seen: SeenState,

@@ -6,8 +6,9 @@ internal import RegionFailover
 internal import ReplayFormat
 
 extension StoreTransaction {
-    /// Adds a single write to those of other callers, which share a frame; it is encoded when it is full or the
-    /// transaction ends.
+    /// Buffers a single write so that it shares a frame with the single writes of other callers.
+    ///
+    /// The frame is encoded and stored when it is full or when the transaction ends.
     mutating func queueSingle(
         _ write: consuming OutstandingWrite,
         enqueuedAt time: Timestamp,
@@ -22,7 +23,7 @@ extension StoreTransaction {
         for queue in core.touchedQueues { try storeSingles(queue) }
     }
 
-    /// Stores the single writes that are not in a frame yet, so that later entries come after them.
+    /// Encodes the queue's buffered single writes and stores them as a block, so that later entries come after them.
     mutating func storeSingles(_ queue: QueueState) throws(HoldfastError) {
         guard queue.singles.count > 0 else { return }
         let level = core.options.compressionLevel
@@ -105,9 +106,9 @@ extension StoreTransaction {
 // in the memtable. The rest are merged before a checkpoint moves them to the data file, so that they take no more space
 // than writes from a single call. To bound latency, each transaction merges only one group.
 
-/// The small blocks that a queue has got since the last checkpoint.
+/// The small blocks that were appended to a queue since the last checkpoint, which are candidates for merging.
 struct SmallBlocks {
-    /// The entries of a block, as its writer has them.
+    /// The entries of a block in uncompressed form, kept so that a merge need not decode the block.
     enum Entries {
         case single(FrameContent.Entry)
         case frame(FrameEntries)
@@ -117,30 +118,30 @@ struct SmallBlocks {
         fileprivate var positions: ClosedRange<UInt64>
         fileprivate var contentLength: Int
         fileprivate var storedBytes: UInt64
-        /// The digests of the chain before the block and after it.
+        /// The queue's running digest before the block's first entry and after its last entry.
         fileprivate var chain: (before: Hash128, after: Hash128)
         fileprivate var entries: Entries
     }
 
     private var blocks: [Block] = []
-    /// How many were taken already.
+    /// The number of leading elements of `blocks` that `takeGroup` has already returned or skipped.
     private var taken = 0
 
-    /// Fewer blocks are not worth a merge.
+    /// The minimum number of adjacent small blocks that is worth merging.
     private static let countMin = 8
-    /// The maximum number of entries of a small block: a merge of larger ones takes more time, and saves less.
+    /// The maximum number of entries in a block that counts as small; merging larger blocks costs more and saves less.
     private static let entriesMax = 2
-    /// The maximum number of bytes of a small block before compression: larger ones are compressed alone.
+    /// The maximum uncompressed bytes in a block that counts as small; larger blocks are compressed individually.
     private static let bytesMax = 1 << 10
 
-    /// Whether any blocks were not taken yet.
+    /// Whether any blocks have not been considered for a merge yet.
     var hasMore: Bool { taken < blocks.count }
 
     static func isSmall(_ header: BlockHeader) -> Bool {
         header.skipped == nil && header.frameEntries <= entriesMax && header.contentLength <= bytesMax
     }
 
-    /// Adds the queue's last block, which must be small.
+    /// Registers the small block that was just appended to the queue as a candidate for merging.
     mutating func add(_ header: BlockHeader, _ entries: consuming Entries, chainAfter: Hash128) {
         let block = Block(
             positions: header.firstPosition...header.lastPosition,
@@ -182,7 +183,7 @@ struct SmallBlocks {
 }
 
 extension SmallBlocks.Entries {
-    /// Adds the entries to those of a larger block.
+    /// Appends this block's entries to `all`, the entries of the merged block.
     fileprivate func add(to all: inout [FrameContent.Entry]) {
         switch self {
         case .single(let entry): all.append(entry)
@@ -195,9 +196,9 @@ extension SmallBlocks.Entries {
 }
 
 extension StoreTransaction {
-    /// Notes the queue's last block, if it is small.
+    /// Registers the block that was just appended to the queue as a candidate for merging, if it is small.
     ///
-    /// Blocks of a replica are not merged, since its log has them already.
+    /// A replica does not merge blocks, because they are already stored in its replicated log.
     func noteSmallBlock(_ header: BlockHeader, _ entries: consuming SmallBlocks.Entries, in queue: QueueState) {
         guard SmallBlocks.isSmall(header), !core.isReplicated else { return }
         queue.smallBlocks.add(header, entries, chainAfter: queue.row.chain)
@@ -238,7 +239,7 @@ extension StoreTransaction {
 }
 
 extension StoreCore {
-    /// Whether the next transactions merge blocks, since a checkpoint is due.
+    /// Whether a checkpoint is due, but small blocks remain that the next transactions should merge first.
     var isMergeDue: Bool {
         !hasMerged && running == nil && journal.needsCheckpoint && queues.values.contains { $0.smallBlocks.hasMore }
     }
@@ -250,7 +251,7 @@ extension StoreCore {
         if changes > 0 { try transaction.finish() }
     }
 
-    /// Forgets the small blocks, since a checkpoint writes them to the data file.
+    /// Clears every queue's list of merge candidates, because a checkpoint moves those blocks to the data file.
     func forgetSmallBlocks() {
         hasMerged = false
         for queue in queues.values { queue.smallBlocks.removeAll() }

@@ -9,12 +9,13 @@ extension StoreTransaction {
         core.changes += 1
     }
 
-    /// Continues the store's time when it is opened, and returns the clock for it.
+    /// Restarts the store's clock when the store is opened, and returns it.
     ///
-    /// If the machine was off, timed pauses can end later: `StoreClock.Leap.moved` has the rule.
+    /// If the time jumps because the machine was off, timed replay pauses may be extended by the length of the jump;
+    /// `StoreClock.ClockJump.moved` has the rule.
     ///
-    /// `stored`: The controller's time as it was last stored.
-    /// `slack`: How many milliseconds `stored` can be behind the last time that a caller got.
+    /// `stored` is the controller's time as it was last stored. `slack` is the number of milliseconds by which `stored`
+    /// may lag behind the latest time that was returned to a caller.
     package mutating func resumeClock(
         stored: Timestamp,
         slack: Int64,

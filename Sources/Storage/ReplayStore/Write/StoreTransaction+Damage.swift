@@ -6,9 +6,10 @@ internal import ReplayFormat
 // How the head of a queue skips damaged and missing blocks.
 
 extension StoreTransaction {
-    /// Throws if a replica's queue needs a repair.
+    /// Fails the transaction with `needsSnapshot` unless `block` is intact, has the right key and contains the head.
     ///
-    /// A repair is not a command in the replicated log, so making it would cause the replica to diverge.
+    /// A replica calls this instead of repairing the damage. A repair is not a command in the replicated log, so making
+    /// it would cause the replica to diverge.
     func checkNoRepair(
         _ block: VerifiedBlock?,
         at position: UInt64?,
@@ -30,9 +31,9 @@ extension StoreTransaction {
         throw failed(error)
     }
 
-    /// Moves the head over missing positions.
+    /// Advances the head of the queue to `end`, over positions whose blocks are missing.
     ///
-    /// They are added to the table `lost`, unless it already has them, as in a recovered queue.
+    /// The positions are recorded in the table `lost`, unless they are already there, as they are after a recovery.
     mutating func passOver(
         _ queue: QueueState,
         before end: UInt64,
@@ -69,7 +70,8 @@ extension StoreTransaction {
         queue.row.counters.lost &+= count
         change(queue)
         let rawBytes = try recount(queue, without: BlockHeader.claimedRawBytes(block.span))
-        // The digest with which the chain continues: the one before the next block, or after the last entry.
+        // The digest chain must resume after the lost range. Its anchor is the digest before the next block, or the
+        // queue's latest digest if no block follows.
         let next = try firstBlocks(of: queue).first
         let following = next.flatMap { next in
             try? VerifiedBlock(next.bytes, store: storeID, queue: queue.row.number, firstPosition: next.position)

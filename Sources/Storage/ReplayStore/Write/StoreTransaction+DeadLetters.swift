@@ -19,7 +19,7 @@ struct LostRanges {
 /// Entries at the head of a queue that become dead letters.
 package struct ParkedEntries: Sendable, Hashable {
     package var queue: UInt32
-    /// The positions of the entries, beginning at the cursor; entries that have already left the queue are ignored.
+    /// The positions of the entries, from the queue's head on; entries that have already left the queue are ignored.
     package var positions: ClosedRange<UInt64>
     package var cause: DeadRow.Cause
     package var attempts: UInt32
@@ -85,13 +85,13 @@ extension StoreTransaction {
     }
 
     mutating func putDeadLetter(_ row: DeadRow, at position: UInt64, of queue: QueueState) throws(HoldfastError) {
-        // The index only picks up dead letters after the last one it knows. An operator may have parked that one ahead
-        // of the cursor, so reset the index if this one precedes it.
+        // The identity index scans only for dead letters after the last one it has indexed. An operator may have parked
+        // that one from the middle of the queue, so reset the index if the new dead letter has a lower position.
         if position < queue.waiting.letters.next { queue.waiting.letters = IdentityIndex() }
         try put(row.encoded(), key: Key.number(position), in: .dead(queue.row.number))
     }
 
-    /// The result of one transaction on dead letters.
+    /// How many dead letters one transaction has retried or discarded, and whether any selected ones remain.
     package struct Settled: Sendable {
         package var count: UInt64
         /// Whether no selected dead letter is left.
@@ -145,8 +145,8 @@ extension StoreTransaction {
             let (first, last) = (range.lowerBound, range.upperBound)
             var row = LostRow(reason: reason, at: now, entries: last - first + 1, rawBytes: rawBytes, anchor: .zero)
             let key = Key.lost(queue.region, queue: queue.row.number, first: first, last: last)
-            // This row overwrites the one for the parked entries, so it must keep the anchor that accounts for their
-            // gap.
+            // If an operator parked these entries, this row overwrites the record of their gap in the queue. Keep that
+            // record's anchor, the digest with which the queue's digest chain resumes after the gap.
             if reason == .discarded, let parked = try self.row(key, in: .lost) {
                 row.anchor = (try? LostRow(decoding: parked.span))?.anchor ?? .zero
             }
@@ -154,7 +154,7 @@ extension StoreTransaction {
         }
     }
 
-    /// Stores how often the region refused the entries at the cursor.
+    /// Stores how many times the region has rejected the entries at `position`, if that is still the queue's head.
     package mutating func setAttempts(
         _ attempts: UInt32,
         at position: UInt64,
@@ -186,7 +186,7 @@ extension StoreTransaction {
         return settled
     }
 
-    /// Queues dead letters again; nil if some of them are gone, and then nothing changes.
+    /// Requeues the dead letters in `retry`; returns nil, without requeueing any, if one of them no longer exists.
     mutating func retryDead(_ region: RegionID, _ retry: DeadLetterRetry) throws(HoldfastError) -> Settled? {
         let queue = try queue(region)
         try storeSingles(queue)

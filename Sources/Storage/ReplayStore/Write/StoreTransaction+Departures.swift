@@ -1,17 +1,17 @@
 internal import RegionFailover
 internal import ReplayFormat
 
-// Keeps the ``DepartureLog`` of each queue.
+// Maintains each queue's ``DepartureLog``, which records the writes that left the queue without being delivered.
 
 extension StoreTransaction {
-    /// Changes the log of a queue; its row is written once, when the transaction ends.
+    /// Applies `body` to a queue's departure log, whose row is written once, when the transaction ends.
     mutating func logDepartures(from queue: QueueState, _ body: (inout DepartureLog) -> Void) {
         body(&core.changesKept.departures[queue.row.number, default: DepartureLog()])
         queue.hasNewDepartures = true
         change(queue)
     }
 
-    /// Logs the entries of a block at `positions`, unless they were delivered or are dead letters now.
+    /// Adds the block's entries at `positions` to the departure log, unless they were delivered or became dead letters.
     mutating func log(
         _ positions: ClosedRange<UInt64>,
         of block: VerifiedBlock,
@@ -20,7 +20,8 @@ extension StoreTransaction {
     ) {
         guard case .undelivered(let reason) = departure else { return }
         let first = block.header.firstPosition
-        // A block that cannot be decoded must not stop the queue. The log is incomplete then, which readers detect.
+        // Skip a block that cannot be decoded, so that it does not stop the queue. Readers detect the incomplete log by
+        // comparing it with the region's counters.
         let known = queue.headEntries.flatMap { $0.firstPosition == first ? $0.columns : nil }
         guard let entries = known ?? (try? block.columns(core.codec)) else { return }
         logDepartures(from: queue) { log in
@@ -29,9 +30,10 @@ extension StoreTransaction {
         }
     }
 
-    /// Logs all entries of a queue, unless they were delivered or became dead letters.
+    /// Adds all entries of a queue to the departure log, unless they were delivered or became dead letters.
     mutating func logAll(of queue: QueueState, as departure: Departure) throws(HoldfastError) {
-        // The reset of a write-ahead log discards queues of any length, and must not wait until they are read.
+        // Log nothing under write-ahead replication: its reset discards queues of any length, and reading them would
+        // take too long.
         guard case .undelivered = departure, !core.superblock.hasWAL else { return }
         var next: UInt64? = 0
         while let start = next.take() {

@@ -4,9 +4,9 @@ package import ReplayFormat
 // The changes to queues that accompany commands of the failover state machine.
 
 extension StoreTransaction {
-    /// Refuses a configuration in which the shares of all regions are more than 100 % together.
+    /// Throws if the regions' reserved shares of the total queue limit would add up to more than 100 %.
     ///
-    /// It checks the final configuration, not the steps on the way to it.
+    /// Only the final configuration is checked, not the intermediate states while queues are added and removed.
     ///
     /// `limits`: The new limits of every region; nil if each region keeps its own.
     package func checkShares(
@@ -45,7 +45,7 @@ extension StoreTransaction {
 
     /// Pauses the replay to a region.
     ///
-    /// A reason that is too long is cut after a whole character.
+    /// A `reason` that exceeds the size limit is truncated at a character boundary.
     package mutating func pause(
         _ region: RegionID,
         reason: String,
@@ -69,7 +69,7 @@ extension StoreTransaction {
         }
     }
 
-    /// Throws if the region's pause does not end at the time `seen`, because it was replaced or has ended.
+    /// Throws `staleToken` unless the region's replay is still paused until `seen`, the end time that the caller read.
     package func checkPause(_ region: RegionID, until seen: Timestamp) throws(HoldfastError) {
         guard try queue(region).row.pausedUntil == seen else {
             throw HoldfastError(code: .staleToken, message: "The pause was replaced or has ended.", region: region)
@@ -80,12 +80,13 @@ extension StoreTransaction {
     package mutating func setReplaySettings(_ settings: ReplaySettings, of region: RegionID) throws(HoldfastError) {
         let queue = try queue(region)
         try put(settings.encoded(), key: Key.replaySettings(region), in: .controller)
-        // Also store a new time, which identifies the newer of two copies of this row's page.
+        // Force the controller's time to be stored too. If recovery finds two copies of this row's page, the time shows
+        // which is newer.
         touch()
         change(queue)
     }
 
-    /// Removes the resync mark of a region that was brought up to date by other means.
+    /// Clears the `needsResync` flag of a region that was brought up to date by other means than replay.
     package mutating func clearResync(_ region: RegionID) throws(HoldfastError) {
         try changeRow(of: region) { $0.needsResync = false }
     }

@@ -36,7 +36,7 @@ extension StoreTransaction {
                 events += try moveHead(of: queue, .to(last.position + 1), as: .undelivered(.drained), now: now)
                 entries += part
             } catch {
-                // Return the entries before a block that cannot be removed.
+                // If a damaged block cannot be removed, succeed with the entries that were drained before it, if any.
                 guard !entries.isEmpty, isRefusal(error) else { throw error }
                 break
             }
@@ -132,7 +132,7 @@ extension StoreTransaction {
         let end = prefix + Key.number(first)
         try scan(.lost, from: prefix) { (key, value) throws(HoldfastError) in
             guard key.starts(with: prefix), key.precedes(end) else { return false }
-            // A row that cannot be read is not extended.
+            // Skip an unreadable row instead of merging the new range into it.
             guard let (place, found) = try? LostRow.read(key, value) else { return true }
             if place.last &+ 1 == first, found.reason == row.reason { neighbour = (key, place.first, found) }
             return true
@@ -147,9 +147,9 @@ extension StoreTransaction {
         try put(row.encoded(), key: key, in: .lost)
     }
 
-    /// Marks a region that needs a resync, because replay alone cannot bring it up to date.
+    /// Flags a region as needing a resync, because replay alone can no longer bring it up to date.
     ///
-    /// The first time, this is recorded as an event.
+    /// Records and returns a `resyncNeeded` event, unless the flag was already set.
     mutating func markResync(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
         guard !queue.row.needsResync else { return [] }
         queue.row.needsResync = true

@@ -6,25 +6,25 @@ import ReplayFormat
 
 /// How far to move the head of a queue.
 enum HeadMove: Sendable {
-    /// To this position, which is then the first one that is queued.
+    /// Advance the head to this position, which becomes the first queued one.
     case to(UInt64)
-    /// Until at most this many entries are queued; entries that are found damaged on the way count as removed.
+    /// Remove entries until at most this many remain; damaged entries that are skipped count as removed.
     case entriesAtMost(UInt64)
-    /// Over whole blocks, until the queue has at most this many stored bytes.
+    /// Remove whole blocks until the queue has at most this many stored bytes.
     case storedAtMost(UInt64)
-    /// Until the queue has at most this many raw bytes.
+    /// Remove entries until the queue has at most this many uncompressed bytes.
     case rawAtMost(UInt64)
-    /// Over the entries that were appended before this time.
+    /// Remove the entries that were appended before this time.
     case enqueuedBefore(Timestamp)
 }
 
-/// How entries leave a queue, which selects their counter.
+/// The reason why entries leave a queue, which determines the region counter that they are added to.
 enum Departure: Sendable {
     case acknowledged, dead
     case undelivered(DepartureLog.Reason)
 }
 
-/// The batch that an acknowledgement is about.
+/// Identifies the delivered batch that an acknowledgement confirms.
 package struct SentBatch: Sendable, Hashable {
     package var queue: UInt32
     package var entries: UInt32
@@ -87,7 +87,7 @@ extension StoreTransaction {
         )
     }
 
-    /// Records that the region has received everything, if its queue has just become empty.
+    /// Records a `replayed` event if the queue is empty and entries were acknowledged since it was last empty.
     mutating func noteEmpty(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
         guard queue.row.entries == 0, queue.row.acknowledgedSinceEmpty > 0 else { return [] }
         let kind = FailoverEvent.Kind.replayed(entries: queue.row.acknowledgedSinceEmpty)
@@ -106,9 +106,9 @@ extension StoreTransaction {
         return [event]
     }
 
-    /// Moves the head of a queue, and counts the entries that leave.
+    /// Removes entries from the head of a queue as `move` specifies, and adds them to the counter for `departure`.
     ///
-    /// A block is removed when its last entry has left. Inside a block only the cursor moves.
+    /// A block is deleted when its last entry has left. Until then, only the head position advances within it.
     mutating func moveHead(
         of queue: QueueState,
         _ move: HeadMove,
@@ -137,17 +137,17 @@ extension StoreTransaction {
             let available = block.header.lastPosition - queue.row.headPosition + 1
             let count = min(available, try countLeaving(queue, block, move))
             guard count > 0 else {
-                // The head stays here, so the age of the queue is that of this entry.
+                // No more entries leave, so record the head entry's enqueue time as the oldest in the queue.
                 try setOldest(of: queue, block)
                 return events
             }
             try takeOut(count, of: block, from: queue, as: departure)
-            // The head is inside this block.
+            // Stop if the block still has queued entries, because the head has then reached its target.
             if count < available { return events }
         }
     }
 
-    /// How many entries must leave from the cursor on; the block may have fewer.
+    /// The number of entries that `move` requires to be removed from the head, which may be more than `block` has.
     private func countLeaving(
         _ queue: QueueState,
         _ block: VerifiedBlock,
@@ -173,7 +173,7 @@ extension StoreTransaction {
         }
     }
 
-    /// Removes `count` entries of the head's block, from the cursor on.
+    /// Removes the first `count` queued entries, which must all be in `block`, and deletes it if none remain.
     private mutating func takeOut(
         _ count: UInt64,
         of block: VerifiedBlock,
@@ -190,8 +190,8 @@ extension StoreTransaction {
             gone = UInt64(entries.rawBytes[start..<end].reduce(0, +))
             if !isWhole { oldest = entries.enqueuedAt[end] }
         }
-        // Change the row only after the block was removed: the removal can be refused, and then the transaction
-        // continues.
+        // Delete the block before updating the queue's row. The deletion can be refused because of damage without
+        // aborting the transaction, and the row must then be unchanged.
         if isWhole {
             try deleteBlock(block.header.firstPosition, of: queue.row.number)
             queue.row.storedBytes -= min(queue.row.storedBytes, block.storedBytes)
@@ -217,7 +217,9 @@ extension StoreTransaction {
         change(queue)
     }
 
-    /// Removes all entries at once; for an acknowledgement, in time that grows with the pages, not with the entries.
+    /// Removes all entries of a queue by clearing its table.
+    ///
+    /// For an acknowledgement, the time is proportional to the number of pages, because no entry is decoded.
     private mutating func emptyQueue(_ queue: QueueState, as departure: Departure) throws(HoldfastError) {
         try logAll(of: queue, as: departure)
         try empty(.queue(queue.row.number))
@@ -241,7 +243,7 @@ extension StoreTransaction {
         return entries
     }
 
-    /// The entries of the head's block from the cursor on.
+    /// Decodes the queue's first block, and returns those of its entries that are still queued.
     func queuedEntries(of queue: QueueState, _ block: VerifiedBlock) throws(HoldfastError) -> [QueueEntry] {
         try format("Region '\(queue.region)', block at position \(block.header.firstPosition)") {
             () throws(FormatError) in
@@ -253,7 +255,7 @@ extension StoreTransaction {
 // MARK: - The first block
 
 extension StoreTransaction {
-    /// A block as it is stored, with the position that its key names.
+    /// The unverified bytes of a stored block, with the position decoded from its LMDB key.
     struct Found {
         var position: UInt64
         var bytes: [UInt8]
@@ -261,7 +263,7 @@ extension StoreTransaction {
 
     /// The first block of a queue, verified; nil when the queue is empty.
     ///
-    /// On return the cursor is inside this block.
+    /// On return, the queue's head position lies within this block.
     ///
     /// Damaged and missing blocks are quarantined, so that they do not block the region's replay. Their positions go to
     /// the table `lost`, and the region needs a resync.
@@ -281,7 +283,7 @@ extension StoreTransaction {
                 change(queue)
                 continue
             }
-            // Damage ends where removed positions begin, because those are accounted for already.
+            // A damaged range ends at the next gap left by an operator's removal, which is already recorded as lost.
             let limit = removed?.lowerBound ?? row.nextPosition
             let (first, second) = try firstBlocks(of: queue)
             let block = first.flatMap { first in
@@ -295,8 +297,8 @@ extension StoreTransaction {
                 continue
             }
             if let block, isWhole {
-                // The block is undamaged and contains its position. Its key in LMDB has no checksum, so the key may be
-                // wrong.
+                // The block is intact, so trust the position in its header over its LMDB key, which has no checksum. If
+                // they differ, remove the wrong key, and store the block again if it has queued entries.
                 let position = block.header.firstPosition
                 guard position == first.position else {
                     try deleteMisnamed(first.position, of: row.number)
@@ -361,9 +363,9 @@ extension RegionRow.Counters {
 }
 
 extension RegionRow {
-    /// Entries that were never delivered: dropped, or damaged.
+    /// The number of entries that left the queue undelivered because they were dropped or damaged.
     package var gone: UInt64 { counters.dropped &+ counters.lost }
 
-    /// Whether some positions after the cursor have no entry, because of a removal or a recovery.
+    /// Whether some positions between the head and the end of the queue have no entry, after a removal or a recovery.
     package var hasGaps: Bool { entries != nextPosition &- headPosition }
 }

@@ -26,7 +26,8 @@ extension StoreTransaction {
         mutating func keep(stored: UInt64) { storedAtMost = min(stored, storedAtMost ?? .max) }
     }
 
-    /// Checks whether `added` entries of at most `bytes` fit into a queue, and decides what must leave for them.
+    /// Checks whether `added` entries of at most `bytes` in total fit into a queue, and returns how far the queue must
+    /// shrink to make room.
     ///
     /// Throws `full` if the region refuses new entries instead of dropping old ones.
     func excess(
@@ -96,9 +97,9 @@ extension StoreTransaction {
             : "The write would not fit even in an empty queue. Raise \(what), or make the write smaller."
     }
 
-    /// The time before which entries are too old; nil if there are none.
+    /// The enqueue time before which entries exceed the queue's age limit; nil if no entry exceeds it.
     ///
-    /// `clock`: Knows which times do not count, such as the time while the machine was off.
+    /// `clock` excludes periods that do not count towards an entry's age, such as the time while the machine was off.
     static func cutoff(_ row: RegionRow, _ clock: @autoclosure () -> StoreClock?, now: Timestamp) -> Timestamp? {
         guard let age = row.limits.ageMaxMilliseconds, row.entries > 0 else { return nil }
         let present = clock()?.present(for: row.oldestEnqueuedAt, now: now) ?? now
@@ -128,7 +129,7 @@ extension StoreTransaction {
         return events
     }
 
-    /// Drops the entries that are too old, in queues that drop instead of refusing.
+    /// Drops the entries that exceed the age limit from every queue whose overflow policy is `dropOldest`.
     package mutating func expire(now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
         var events: [FailoverEvent] = []
         for region in regions {
@@ -141,7 +142,8 @@ extension StoreTransaction {
         return events
     }
 
-    /// Drops what the next append to a region would drop, and returns how many entries.
+    /// Drops the entries by which a `dropOldest` queue exceeds its limits, without waiting for an append, and returns
+    /// their number.
     ///
     /// On a full disk an append is rejected before it drops anything, so this is needed to free the space.
     package mutating func dropExcess(of region: RegionID, now: Timestamp) throws(HoldfastError) -> UInt64 {
@@ -203,7 +205,7 @@ extension StoreTransaction {
             uses[region] = min(wanted, allowed)
             guard wanted > allowed else { continue }
             guard core.queues[region].map({ dropsOldest($0) }) == true, need <= allowed else {
-                // How much the region could have if all queues were empty, without the shares of the others.
+                // The most that this region could use: the total limit less the shares reserved for other regions.
                 let most = shares.allowed(region, [:])
                 let otherwise = "Wait until the regions have received their queues, or raise the total limit."
                 throw .full(
@@ -234,7 +236,7 @@ extension StoreTransaction {
 
     /// Sets the limits of some regions' queues, for all of these regions or for none.
     ///
-    /// Refuses shares that are more than 100 % together.
+    /// Throws if the regions' reserved shares of the total limit would add up to more than 100 %.
     package mutating func setLimits(_ limits: [RegionID: QueueLimits]) throws(HoldfastError) {
         for region in limits.keys.sorted() { _ = try queue(region) }
         try QueueLimits.checkShares(core.queues.mapValues(\.row.limits).merging(limits) { $1 })

@@ -8,7 +8,7 @@ internal import ReplayFormat
 // table `seen`, so no separate counter is stored.
 
 extension StoreTransaction {
-    /// The call with an identity for each of its writes.
+    /// Returns a copy of the append in which the store has assigned an identity to each write.
     mutating func number(_ call: AppendCall) throws(HoldfastError) -> AppendCall {
         var queues: [QueueState] = []
         for region in call.regions { queues.append(try queue(region)) }
@@ -24,13 +24,13 @@ extension StoreTransaction {
         )
     }
 
-    /// The writes with identities that none of `queues` has had.
+    /// Assigns consecutive identities to `writes`, which none of `queues` has accepted before.
     mutating func number(
         _ writes: [NewWrite],
         in queues: [QueueState],
         at now: Timestamp
     ) throws(HoldfastError) -> [OutstandingWrite] {
-        // All queues of a call get the same identities, from the oldest of these queues.
+        // A write has the same identity in every queue, so derive the origin from the oldest of the target queues.
         guard let oldest = queues.min(by: { $0.row.number < $1.row.number }) else {
             preconditionFailure("an append without a region was not refused")
         }
@@ -39,7 +39,8 @@ extension StoreTransaction {
         var last = SeenRanges.Number(incarnation: 0, sequence: 0)
         for queue in queues { last = max(last, try seen(queue, origin).ranges.last ?? last) }
         if last.sequence > .max - UInt64(writes.count) {
-            // Only a caller that used this origin itself can have reached this number.
+            // The sequence would overflow, so start a new incarnation. This happens only if a caller has appended huge
+            // sequence numbers under the store's own origin.
             guard last.incarnation < .max else { throw .noNumbers(oldest.region, origin) }
             last = SeenRanges.Number(incarnation: last.incarnation + 1, sequence: 0)
         }

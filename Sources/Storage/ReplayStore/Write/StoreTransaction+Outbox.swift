@@ -2,7 +2,7 @@ package import RegionFailover
 package import ReplayFormat
 
 extension StoreTransaction {
-    /// Queues the writes of an outbox, and counts them as late unless their origin is `primary`.
+    /// Queues writes from an outbox, and counts them as late writes if their origin is not the region `primary`.
     ///
     /// - Throws: `identityConflict` with the field `outbox` if a new write reuses a relayed number. The error's
     ///   `identity` is that of the first such write.
@@ -35,7 +35,7 @@ extension [AppendReceipt] {
 }
 
 extension HoldfastError {
-    /// The value of ``field`` in the error for a write that reuses a number of its outbox.
+    /// The value of ``field`` in the error for a new outbox write whose sequence number was already relayed.
     package static let outboxField = "outbox"
 
     fileprivate static func reusedNumber(_ write: OutstandingWrite, at index: Int) -> Self {

@@ -7,7 +7,7 @@ import ReplayFormat
 // those may be the pages of another block, which the next commit would then overwrite.
 
 extension StoreTransaction {
-    /// Throws if two values in the data file have the same pages.
+    /// Throws if two values in the data file claim the same overflow pages.
     ///
     /// Call it before you remove a value that does not match its key. It reads every leaf, but only once while the
     /// store is open.
@@ -41,7 +41,7 @@ extension StoreTransaction {
         let hasLargeValues: Bool
         do throws(LMDBError) {
             hasLargeValues = try core.stored.hasLargeValues(table)
-            // Verify now: a checkpoint that is bound to fail would block the other regions too.
+            // Verify the large values now. Otherwise damage would fail the checkpoint, and block all other regions too.
             if hasLargeValues { try core.stored.verifyPairs(of: table) }
         } catch {
             throw failed(error)
@@ -50,7 +50,7 @@ extension StoreTransaction {
         core.change(RowChange(.clear, table))
     }
 
-    /// Whether each value of a table matches its key, as far as the first page of the value shows.
+    /// Whether each value in a table belongs to its key, judging by a block's header or a row's checksum.
     private func isEachOwn(_ table: Table) throws(HoldfastError) -> Bool {
         var isEach = true
         try scan(table) { (key, value) throws(HoldfastError) in

@@ -3,22 +3,22 @@ private import Platform
 package import RegionFailover
 package import ReplayFormat
 
-// An operator can remove entries anywhere in a queue. Each block that holds one is split: the runs of entries that stay
-// become blocks of their own, at the same positions, and a row of the table `lost` records each gap. That row has the
-// chain's digest after the gap, so the digest chain of the queue does not change.
+// An operator can remove entries from anywhere in a queue. Each block that contains a removed entry is split: every
+// stretch of remaining entries becomes a block of its own and keeps its positions. A row of the table `lost` records
+// each gap, together with the value of the queue's running digest after the gap, so the digest chain does not change.
 
-/// The entries that one transaction of a removal takes out of a queue.
+/// The part of an operator's removal of queued entries that one transaction performs.
 package struct RemovalStep: Sendable, Hashable {
-    /// Each range can split two blocks, so this bounds what a transaction writes.
+    /// The maximum number of position ranges in one step, which bounds the number of blocks that it splits.
     package static let rangesMax = 256
     package static let positionsMax: UInt64 = 16_384
     /// The maximum number of raw bytes that a step can turn into dead letters.
     package static let parkedBytesMax = 64 << 20
 
     package var intent: Removal.Intent
-    /// In ascending order; positions without an entry are ignored, so a step can be repeated.
+    /// The positions to remove, in ascending order; those without an entry are ignored, so a step can be repeated.
     ///
-    /// A move takes all entries up to the last of these positions.
+    /// If the action is `move`, all entries from the head up to the last of these positions are removed.
     package var positions: [ClosedRange<UInt64>]
 
     package init(_ intent: Removal.Intent, _ positions: [ClosedRange<UInt64>]) {
@@ -33,7 +33,7 @@ package struct RemovalStep: Sendable, Hashable {
     }
 }
 
-/// What a step will change, computed before the first change so that it can still be refused.
+/// The planned changes of one removal step, computed before anything is modified so that it can still be rejected.
 private struct Cut {
     struct Piece {
         var header: BlockHeader
@@ -43,13 +43,13 @@ private struct Cut {
     struct Gap {
         var positions: ClosedRange<UInt64>
         var rawBytes: UInt64
-        /// The chain's digest after the gap.
+        /// The queue's running digest after the last removed entry, with which the digest chain resumes.
         var anchor: Hash128
     }
 
     var blocks: [(position: UInt64, storedBytes: UInt64, pieces: [Piece])] = []
     var gaps: [Gap] = []
-    /// The removed entries; without their values, unless they are parked.
+    /// The removed entries, whose keys and values are kept only if they become dead letters.
     var entries: [QueueEntry] = []
     var rawBytes: UInt64 = 0
 
@@ -85,7 +85,7 @@ extension StoreTransaction {
         try storeSingles(queue)
         if let last = step.positions.last { try checkQueued(last.upperBound, queue, "Nothing was removed.") }
         let count = intent.action == .move ? try move(step, queue, now: now) : try cut(step, queue, now: now)
-        // A move is recorded before its first entry leaves, so that it can be resumed.
+        // A move step without positions is recorded too. It marks the start of the move, which can then be resumed.
         guard count > 0 || step.positions.isEmpty && intent.action == .move else { return 0 }
         core.changesKept.add(Removal(intent, at: now, nextEvent: core.nextEvent, entries: count))
         core.keptChanged = true
@@ -141,7 +141,7 @@ extension StoreTransaction {
             core.superblock.incompatibleFeatures |= Superblock.removalFeature
             core.superblockChanged = true
         }
-        // The cursor never rests in a gap.
+        // If the head entry was removed, advance the head past the gap to the next queued entry.
         if cut.entries[0].position == queue.row.headPosition {
             queue.row.attempts = 0
             if let block = try headBlock(of: queue, now: now).0 { try setOldest(of: queue, block) }
@@ -151,7 +151,7 @@ extension StoreTransaction {
 
     private mutating func replaceBlocks(_ cut: Cut, of queue: QueueState) throws(HoldfastError) {
         let table = Table.queue(queue.row.number)
-        // These caches have the old blocks, and a merge of small blocks would bring the removed entries back.
+        // Clear the caches of the old blocks. Merging the cached small blocks would restore the removed entries.
         queue.smallBlocks.removeAll()
         (queue.headEntries, queue.waiting) = (nil, WaitingWrites())
         for block in cut.blocks {
@@ -236,7 +236,7 @@ extension StoreTransaction {
         }
     }
 
-    /// Stops a replica that lacks a selected entry, because the other replicas would remove it.
+    /// Fails with `needsSnapshot` if damage has cost this replica an entry that the other replicas will remove.
     private func checkNoneIsMissing(_ step: RemovalStep, _ cut: Cut, _ queue: QueueState) throws(HoldfastError) {
         let found = Set(cut.entries.map(\.position))
         let missing = step.positions.joined().filter { $0 >= queue.row.headPosition && !found.contains($0) }
@@ -248,7 +248,7 @@ extension StoreTransaction {
         if missing.contains(where: { !gaps.missing(in: $0...$0).isEmpty }) { try checkNoRepair(nil, at: nil, queue) }
     }
 
-    /// The first gap at or after `position` that an operator has cut into a queue.
+    /// The first range of positions at or after `position` that an operator has removed from the queue; nil if none.
     func nextRemoval(in queue: QueueState, from position: UInt64) throws(HoldfastError) -> ClosedRange<UInt64>? {
         var found: ClosedRange<UInt64>?
         do throws(HoldfastError) {
@@ -288,7 +288,8 @@ extension RowReader where Self: ~Copyable {
 }
 
 extension StoreView {
-    /// An upper bound for the size of each large value that a step writes, so that a full disk refuses it in time.
+    /// Returns an upper bound in bytes for each large value that a removal step writes, so that disk space can be
+    /// reserved before it starts.
     package func puts(of step: RemovalStep) throws(HoldfastError) -> [Int] {
         guard step.isValid, step.intent.action != .move, let row = try regionRow(step.intent.region) else { return [] }
         var puts = Array(repeating: 512, count: step.positions.count)

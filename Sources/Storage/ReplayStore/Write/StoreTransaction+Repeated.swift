@@ -7,7 +7,7 @@ import ReplayFormat
 // can still be rejected.
 
 extension StoreTransaction {
-    /// Finds the waiting writes that have the same identities as `writes`.
+    /// Searches the queue and its dead letters for the originals of the suspected duplicates in `writes`.
     ///
     /// If the original is damaged, it is not found, and the write counts as a duplicate on the basis of its identity
     /// alone.
@@ -33,9 +33,9 @@ extension StoreTransaction {
 
     // MARK: The queue
 
-    /// Searches the blocks after the last match, until a block has none.
+    /// Searches forwards from the position of the last original that was found, until a block contains no original.
     ///
-    /// If a call is repeated in order, each block is read only once.
+    /// If a caller retries its writes in their original order, each block is read only once.
     private func follow(_ writes: inout RepeatedWrites, in queue: QueueState) throws(HoldfastError) {
         var position = max(queue.waiting.expected, queue.row.headPosition)
         while !writes.isDone, position < queue.row.nextPosition, let block = try block(at: position, of: queue),
@@ -45,7 +45,7 @@ extension StoreTransaction {
         }
     }
 
-    /// Compares the writes with a block, and returns whether it has one of them.
+    /// Compares the suspected duplicates with a block's entries, and returns whether the block had any original.
     @discardableResult
     private func search(at block: WaitingWrites.Block, for writes: inout RepeatedWrites, _ queue: QueueState) -> Bool {
         guard let last = writes.compare(with: block, from: queue.row.headPosition) else { return false }
@@ -53,16 +53,16 @@ extension StoreTransaction {
         return true
     }
 
-    /// Whether the index lacks so many entries of the queue that a binary search comes first.
+    /// Whether so many queued entries are unindexed that a binary search should be tried before indexing them.
     private func isLong(_ queue: QueueState) -> Bool {
         let known = max(queue.row.headPosition, min(queue.waiting.blocks.next, queue.row.nextPosition))
         return queue.row.nextPosition - known > queue.waiting.readEntriesMax
     }
 
-    /// Finds writes by binary search, which works if sequences rise with the positions.
+    /// Finds the originals of suspected duplicates by binary search, which works if sequences rise with the positions.
     ///
-    /// If it does not find a write, the write may still be queued, but out of order. All remaining writes are then
-    /// searched for in the whole queue. This also happens if the writes of a call are spread over the queue.
+    /// It gives up at the first miss, or after 16 searches. An original may still be queued out of order, so the caller
+    /// then looks up the remaining writes in the index of the whole queue.
     private func searchByHalves(_ writes: inout RepeatedWrites, in queue: QueueState) throws(HoldfastError) {
         for _ in 0..<Self.searchesMax {
             guard let identity = writes.firstOpen else { return }
@@ -119,13 +119,13 @@ extension StoreTransaction {
 
     private static var neighboursMax: Int { 4 }
 
-    /// Adds the blocks to the index that it does not have yet.
+    /// Extends the queue's identity index to cover the blocks that were appended since it was last updated.
     private func learnBlocks(of queue: QueueState) throws(HoldfastError) {
         let (row, waiting) = (queue.row, queue.waiting)
         guard waiting.blocks.next < row.nextPosition else { return }
         waiting.blocks.forget(before: row.headPosition)
         var next = max(waiting.blocks.next, row.headPosition)
-        // The block of the next entry can begin earlier, since small blocks are merged.
+        // Small blocks may have been merged, so the block with the first unindexed entry can begin before `next`.
         let start = waiting.blocks.next == 0 ? 0 : try block(at: next, of: queue)?.positions.lowerBound ?? next
         try forEachBlock(of: row.number, from: start) { (stored) throws(HoldfastError) in
             guard let block = try read(stored.bytes, of: queue, at: next), block.positions.upperBound >= next else {
@@ -142,7 +142,7 @@ extension StoreTransaction {
         waiting.blocks.next = row.nextPosition
     }
 
-    /// Stops a replica whose queue lacks positions that no operator has removed.
+    /// On a replica, fails with `needsSnapshot` unless an operator has removed every position in `start..<end`.
     private func checkRemoved(from start: UInt64, before end: UInt64, in queue: QueueState) throws(HoldfastError) {
         guard core.isReplicated else { return }
         var position = start
@@ -169,7 +169,7 @@ extension StoreTransaction {
         return block
     }
 
-    /// Reads a block; nil where it is damaged.
+    /// Verifies and decodes a block; if it is damaged, a standalone store returns nil and a replica throws.
     private func read(
         _ bytes: Span<UInt8>,
         of queue: QueueState,
@@ -190,7 +190,9 @@ extension StoreTransaction {
         }
     }
 
-    /// Stops a replica that cannot read all waiting writes, since the other replicas might decide differently.
+    /// Fails the transaction with `needsSnapshot`, because this replica cannot read an undelivered write.
+    ///
+    /// The other replicas can compare a duplicate with that write, so continuing could make this one diverge.
     private func cannotRead(_ queue: QueueState, at position: UInt64) -> HoldfastError {
         let error = HoldfastError(
             code: .needsSnapshot,
@@ -215,7 +217,7 @@ extension StoreTransaction {
         }
     }
 
-    /// Adds the dead letters after the last one that the index has.
+    /// Extends the identity index of the dead letters to cover those after the last indexed position.
     private func learnDeadLetters(of queue: QueueState) throws(HoldfastError) {
         let waiting = queue.waiting
         var first: UInt64 = 0

@@ -4,7 +4,7 @@ package import ReplayFormat
 // The storage operations of write-ahead replication. The rules that use them are in the module Holdfast.
 
 extension WALState {
-    /// Decodes the row of a store that has the feature; a recovery may have lost the row.
+    /// Decodes the stored state of the write-ahead log, which is marked as stale if a recovery has lost its row.
     fileprivate init(_ fields: [UInt8]?, in store: StoreID) throws(HoldfastError) {
         let stored = try fields.map { (fields) throws(HoldfastError) in
             try format("The row of the write-ahead log") { () throws(FormatError) in
@@ -12,7 +12,7 @@ extension WALState {
             }
         }
         self = stored ?? WALState(store: store)
-        // Restoring, loading and recovering all give a store a new identity, and the result can lack the latest
+        // A different store ID means that the store was restored, loaded or recovered, so it may lack the latest log
         // entries.
         if stored?.store != store { (isStale, head) = (true, nil) }
     }
@@ -50,11 +50,12 @@ extension StoreTransaction {
         return try record(.resyncCleared, of: region, now: now)
     }
 
-    /// Drops all entries of a queue for a reset, and lists them in the table `lost`.
+    /// Drops all entries of a queue when the write-ahead log is reset, and lists them in the table `lost`.
     package mutating func discardQueue(of region: RegionID, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
         let queue = try queue(region)
         try storeSingles(queue)
-        // This also wakes the region's replay, which has to claim the database even if the queue was empty.
+        // Mark even an empty queue as changed, to wake the region's replay. After a reset, the replay must write the
+        // new log ID to the region's database.
         change(queue)
         guard queue.row.entries > 0 else { return [] }
         return try dropHead(of: queue, .to(queue.row.nextPosition), .dropped, marksResync: false, now: now)
@@ -62,7 +63,8 @@ extension StoreTransaction {
 
     /// Whether a full queue drops its oldest entries instead of refusing new ones.
     ///
-    /// A region of a write-ahead log that needs a resync cannot empty its queue, so refusing would stop all writes.
+    /// Under write-ahead replication, a queue whose region needs a resync always drops. It cannot be delivered, so
+    /// refusing new entries would stop all writes.
     func dropsOldest(_ queue: QueueState) -> Bool {
         queue.row.limits.overflow == .dropOldest || queue.row.needsResync && core.superblock.hasWAL
     }

@@ -47,7 +47,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         try putRaw(Row.seal(fields, key: key, in: table), key: key, in: table)
     }
 
-    /// Stores a value as it is.
+    /// Stores `value` under `key` without adding a checksum.
     mutating func putRaw(_ value: [UInt8], key: [UInt8], in table: Table) throws(HoldfastError) {
         if !core.replace(value, key: key, in: table) {
             core.change(RowChange(try hasPair(key, in: table) ? .put : .add, table, key: key, value: value))
@@ -55,7 +55,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         FaultPoint.reach(.put)
     }
 
-    /// Appends a block to its queue; false if it had to replace another one with a damaged key.
+    /// Appends a block to its queue's table; returns false if it overwrote a block whose damaged key equals its own.
     mutating func putBlock(
         _ header: BlockHeader,
         _ frame: [UInt8],
@@ -95,7 +95,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         if block.header.lastPosition >= queue.row.headPosition { try putRaw(bytes, key: key, in: table) }
     }
 
-    /// Removes a pair.
+    /// Deletes the key-value pair with this key, if it exists.
     package mutating func delete(_ key: [UInt8], in table: Table) throws(HoldfastError) {
         guard try hasPair(key, in: table) else { return }
         core.change(RowChange(.delete, table, key: key))
@@ -104,8 +104,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
 
     /// Whether a table has a pair with this key.
     ///
-    /// Throws if the data file assigns pages of other values to this pair: to replace or remove it would free those
-    /// pages.
+    /// Throws if damage makes the pair refer to the pages of other values, which replacing or deleting it would free.
     private func hasPair(_ key: [UInt8], in table: Table) throws(HoldfastError) -> Bool {
         if let pair = core.memtable[table]?.pair(key) { return pair.value != nil }
         do throws(LMDBError) {
@@ -143,10 +142,10 @@ package struct StoreTransaction: RowReader, ~Copyable {
         }
     }
 
-    /// Removes the first block of a queue, which was just read.
+    /// Deletes the first block of a queue, which the caller has just read at `position`.
     ///
-    /// If it is not the first one, the tree is out of order. Then the whole transaction is dropped, and nothing
-    /// changes.
+    /// If the block can be found neither by its key nor as the table's first pair, the B-tree is out of order. The
+    /// whole transaction is then aborted.
     mutating func deleteBlock(_ position: UInt64, of queue: UInt32) throws(HoldfastError) {
         let (key, table) = (Key.number(position), Table.queue(queue))
         var isThere: Bool
@@ -167,7 +166,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         throw failed(error)
     }
 
-    /// The error for a block whose pages cannot be released, because they may belong to others.
+    /// Adds the block's position to an error that says that the block's pages may belong to other values.
     private func refusal(_ error: HoldfastError, of position: UInt64, in table: Table) -> HoldfastError {
         guard error.code == .damaged else { return error }
         var error = error
@@ -241,7 +240,9 @@ package struct StoreTransaction: RowReader, ~Copyable {
         touch(queue)
     }
 
-    /// Refuses a token of a queue that was removed since, even if the region has a new queue.
+    /// Throws `staleToken` unless the region's current queue has this number.
+    ///
+    /// The number differs if the caller's queue has been removed and the region was added again.
     package func checkQueue(_ number: UInt32, of region: RegionID) throws(HoldfastError) {
         guard try queue(region).row.number == number else {
             throw HoldfastError(
@@ -253,7 +254,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         }
     }
 
-    /// What the failover machine needs to know of each queue, at `now`.
+    /// Returns each queue's size, age and flags at `now`, as input for the failover state machine.
     package mutating func summaries(now: Timestamp) throws(HoldfastError) -> [RegionID: QueueSummary] {
         try storeAllSingles()
         let hasWAL = core.superblock.hasWAL
@@ -273,7 +274,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
 
     /// Adds a queue for a region that has none.
     ///
-    /// Refuses shares that are more than 100 % together.
+    /// Throws if the regions' reserved shares of the total limit would add up to more than 100 %.
     package mutating func addRegion(_ region: RegionID, limits: QueueLimits) throws(HoldfastError) {
         precondition(core.queues[region] == nil, "region '\(region)' has a queue already")
         try QueueLimits.checkShares(core.queues.mapValues(\.row.limits).merging([region: limits]) { $1 })
@@ -352,7 +353,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         try trimHistory()
     }
 
-    /// Forgets the oldest events beyond the capacity.
+    /// Deletes the oldest events until the history is within its capacity.
     package mutating func trimHistory() throws(HoldfastError) {
         while core.historyCount > UInt64(max(0, core.historyCapacity)) {
             try delete(Key.number(core.nextEvent &- core.historyCount), in: .history)
@@ -366,7 +367,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Whether the transaction will be aborted.
     package var hasFailed: Bool { core.failure != nil }
 
-    /// Records who has caused the change of the primary among `events`, if there is one.
+    /// Records who caused the last change of the primary among `events`, if there is one.
     package mutating func attribute(_ events: [FailoverEvent], to cause: LeadCause) {
         guard core.historyCapacity > 0, let epoch = events.lazy.compactMap(\.lead).last?.epoch else { return }
         core.changesKept.causes.add(cause, epoch: epoch)
@@ -382,12 +383,12 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Whether the transaction commits even without changes.
     package var isTouched: Bool { core.isTouched }
 
-    /// Whether the last process closed the store.
+    /// Whether the previous process closed the store cleanly, as opposed to crashing.
     package var wasClosed: Bool { core.wasClosed }
 
     // MARK: End
 
-    /// Writes the changed rows, which is the last step before the commit.
+    /// Writes the modified in-memory state, such as queue rows and the superblock, as the last step before the commit.
     mutating func finish() throws(HoldfastError) {
         if let failover = core.failover { try failover.store(&self) }
         try storeAllSingles()

@@ -63,7 +63,7 @@ final class Transactor: @unchecked Sendable {
         var canBeLed = false
         /// The number of callers that were just resumed and may submit again at once.
         var callers = 0
-        /// The monotonic deadline, in nanoseconds, at which the next transaction stops waiting for them.
+        /// The monotonic deadline, in nanoseconds, at which the next transaction stops waiting for the resumed callers.
         var waitsUntil: UInt64 = 0
     }
 
@@ -177,7 +177,7 @@ final class Transactor: @unchecked Sendable {
         }
     }
 
-    /// Work that changes nothing and causes a checkpoint.
+    /// An operation that only rewrites the superblock, in order to force a checkpoint.
     private static let checkpoint = GroupCommit.Control(
         isCheckpoint: true,
         run: { transaction in
