@@ -2,7 +2,8 @@ private import Glibc
 private import Platform
 
 extension Journal {
-    /// Reads all records after a number, in order, and returns how the journal ended.
+    /// Passes each record after `number` to `body` in order, and returns whether the journal's end is clean, torn or
+    /// damaged.
     ///
     /// This changes nothing. It works on the files of a journal after a crash or a clean close, and of one that another
     /// process is writing. `body` gets each record exactly as it was written. After a crash, a record may be only in
@@ -52,7 +53,8 @@ extension Journal {
         return scan
     }
 
-    /// How the journal ended, given that the record after `last` is missing or incomplete.
+    /// Classifies the end of the journal as clean, torn, damaged or gone, given that the record after `last` is missing
+    /// or incomplete.
     private static func end(
         _ scan: JournalScan,
         after last: UInt64,
@@ -97,7 +99,7 @@ extension Journal {
             remains.records.append((number, content))
             last = number
         }
-        // Unreadable bytes are already listed as losses, and they may be where the journal ends.
+        // Check the end for damage only if no loss is listed yet, since a listed loss may itself be the journal's end.
         if remains.losses.isEmpty, !needed.isEmpty || number != nil,
             case .damaged(let damage) = end(scan, after: last, neededAfter: number ?? last, besideWriter: false)
         {

@@ -42,9 +42,9 @@ package struct Journal: ~Copyable, Sendable {
     private var freed: UInt64
     private var failure: SystemError?
 
-    /// The first page of a new file, followed by the open record in its stored form.
+    /// Space for one file header page, followed by the record that is being built, in its on-disk form.
     private var buffer: PageBuffer
-    /// The size of the open record's content in bytes; nil where no record is open.
+    /// The content size in bytes of the record that is being built; nil if no record has been begun.
     private var contentSize: Int?
 
     /// Creates a new journal in a directory, usually 6 MiB of zeros.
@@ -79,7 +79,7 @@ package struct Journal: ~Copyable, Sendable {
         }
     }
 
-    /// Creates a new journal on a disk without one.
+    /// Creates a journal and its files on `disk`, which must not have a journal yet.
     package init(on disk: any JournalDisk, id: JournalID, first: UInt64, limits: Limits) throws(JournalError) {
         let size = limits.fileSizeBytes
         precondition(
@@ -111,7 +111,7 @@ package struct Journal: ~Copyable, Sendable {
     /// Starts a record without content, and discards an open record that was not written.
     package mutating func begin() { contentSize = 0 }
 
-    /// Adds bytes to the open record.
+    /// Adds bytes to the content of the record that ``begin()`` started.
     ///
     /// The bytes are copied once, to their place in the record's stored form.
     /// ``write(mark:usesReserve:staysInFile:)`` throws if the record is too long.
@@ -170,7 +170,7 @@ package struct Journal: ~Copyable, Sendable {
         return nextNumber - 1
     }
 
-    /// Writes the headers of the open record, and fills its last page with zeros.
+    /// Writes the header and checksum of each sector of the buffered record, and pads its last page with zeros.
     private mutating func seal(contentSize: Int, mark: UInt32) {
         let count = Sector.count(contentSize: contentSize)
         let end =
@@ -194,12 +194,12 @@ package struct Journal: ~Copyable, Sendable {
 
     // MARK: Files
 
-    /// Whether a record with this size of content can be written without the reserve.
+    /// Whether a record with `contentSize` bytes can be written without using the file reserved for deletions.
     package func hasRoom(contentSize: Int) -> Bool {
         hasRoom(for: Sector.recordSize(contentSize: contentSize), usesReserve: false)
     }
 
-    /// Without `usesReserve`, one free file must remain.
+    /// Whether a record of `size` bytes on disk can be written; unless `usesReserve` is true, one file must stay free.
     private func hasRoom(for size: Int, usesReserve: Bool) -> Bool {
         let fits = fits(size)
         return countFree(besides: fits ? active : nil) >= (fits ? 0 : 1) + (usesReserve ? 0 : 1)
@@ -249,7 +249,8 @@ package struct Journal: ~Copyable, Sendable {
 
     /// Removes all files of a journal, and returns when they are gone from the disk.
     ///
-    /// Call it only once the data file has all of its records, and only as the store's writer: it lists the directory.
+    /// Call it only once the data file has all the journal's records. Only the store's writer may call it, because it
+    /// lists the directory, which an open store interprets as the start of an external copy.
     package static func removeFiles(in directory: String) throws(JournalError) {
         // There are usually no files, and listing the directory once is faster than probing each name.
         if let names = try? FileSystem.names(in: directory), !names.contains(where: JournalDirectory.isOwn) { return }

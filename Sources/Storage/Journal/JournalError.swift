@@ -21,7 +21,7 @@ package struct JournalID: Sendable, Hashable {
 package enum JournalError: Error, Sendable, Hashable {
     // MARK: Writing
     //
-    // After every error except `failed`, the record is still open and none of it has been written.
+    // After every error except `failed`, nothing has been written and the record is still buffered for a retry.
 
     /// The record's content is longer than the maximum: shorten it, or store it elsewhere.
     case tooLong(contentSize: Int, contentSizeMax: Int)
@@ -48,7 +48,7 @@ package enum JournalError: Error, Sendable, Hashable {
     case notAFile(path: String)
     /// The disk cannot read some bytes of a file.
     case unreadable(path: String, bytes: Range<Int>, SystemError)
-    /// The system refused a call; nothing was changed.
+    /// A system call failed; the journal's records are unchanged.
     case system(SystemError)
 }
 
@@ -97,9 +97,9 @@ package struct JournalDamage: Sendable, Hashable {
     package var number: UInt64
     /// The file with the record, as far as it is known.
     package var path: String
-    /// The record's offset in the file, as far as it is known; 0 for the file's own first page.
+    /// The record's byte offset in the file, as far as it is known; 0 if the file's header page is damaged.
     package var offset: Int
-    /// The next complete record; nil where none exists.
+    /// The number of the first complete record after the damage; nil if there is none.
     ///
     /// To resume reading there, pass this number minus one as `after`.
     package var next: UInt64?
@@ -109,13 +109,13 @@ package struct JournalDamage: Sendable, Hashable {
 package struct JournalSalvage: Sendable {
     /// The undamaged records that are needed, in order.
     package var records: [(number: UInt64, content: [UInt8])] = []
-    /// The files and the records that cannot be read; needed ones may be among them.
+    /// The files and records that cannot be read, which may include records that recovery needs.
     package var losses: [JournalLoss] = []
 }
 
 /// A part of a damaged journal that cannot be read.
 package enum JournalLoss: Sendable, Hashable {
-    /// All of a file, or some bytes of it.
+    /// A whole file, or a byte range within it, cannot be read.
     case file(JournalError)
     case record(JournalDamage)
 }

@@ -4,7 +4,7 @@ private import Platform
 
 /// The result of scanning the files of a journal once.
 struct JournalScan {
-    /// What the valid sectors of a record show about it.
+    /// The location and header of one record, and how many of its sectors the scan has found intact.
     struct Trace {
         var file: Int
         /// The record's offset in the file.
@@ -15,19 +15,19 @@ struct JournalScan {
 
         var sectors: Int { Sector.count(contentSize: sector.contentSize) }
         var isWhole: Bool { found == sectors }
-        /// The first offset at which the next record can start.
+        /// The file offset just after this record's last page, where the next record can start.
         var end: Int { start + Sector.recordSize(contentSize: sector.contentSize) }
     }
 
     private let id: JournalID
     /// The files by index; nil for those that cannot be opened.
     private var files: [File?] = []
-    /// The files with a valid first page.
+    /// The indices of the files whose header page is valid.
     private var sound: Set<Int> = []
     private var fileSize = 0
     /// All records by number, including those that are not needed any more.
     private(set) var records: [UInt64: Trace] = [:]
-    /// The number of files according to the records.
+    /// The number of files that the journal should have: the highest file count in any record's sector header.
     private var filesKnown = 1
     /// The files, and the parts of files, that cannot be read.
     private(set) var faults: [JournalError] = []
@@ -78,7 +78,7 @@ struct JournalScan {
     }
 
     private mutating func readHeader(_ index: Int, _ file: File) throws(JournalError) {
-        // If the first page cannot be read, `readSectors` notes that.
+        // Ignore an unreadable header page here, because `readSectors` reports the read error.
         guard let first = try? file.read(atMost: Sector.size, at: 0), let header = FileHeader(first.span, file: index)
         else { return }
         guard header.version == FileHeader.currentVersion else {
@@ -98,7 +98,7 @@ struct JournalScan {
                 bytes = try file.read(atMost: pieceSize, at: Int64(offset))
             } catch {
                 if pieceSize > Sector.pageSize {
-                    // Read the piece page by page, so that a bad sector costs only its own page.
+                    // Retry this chunk page by page, so that a bad sector makes only its own page unreadable.
                     pieceSize = Sector.pageSize
                 } else {
                     note(error, file.path, offset..<(offset + Sector.pageSize))
@@ -109,7 +109,7 @@ struct JournalScan {
             guard bytes.count >= Sector.size else { return }
             for start in stride(from: 0, through: bytes.count - Sector.size, by: Sector.size) {
                 let sector = bytes.span.extracting(start..<start + Sector.size)
-                // The unused part of a file has only zeros, and only a file's first page has the number 0.
+                // Skip sectors with record number 0, which are either unused and all zeros, or the file's header.
                 guard sector.bigEndian(at: 8) != 0 else { continue }
                 if let sector = self.sector(sector, index, offset + start) { add(sector, index, offset + start) }
             }
@@ -118,7 +118,7 @@ struct JournalScan {
         }
     }
 
-    /// Notes bytes that cannot be read; neighbouring ones become one fault.
+    /// Records a byte range that cannot be read, and merges it with the previous fault if the two are adjacent.
     private mutating func note(_ error: SystemError, _ path: String, _ bytes: Range<Int>) {
         if case .unreadable(path, let before, let first)? = faults.last, before.upperBound == bytes.lowerBound {
             faults[faults.count - 1] = .unreadable(path: path, bytes: before.lowerBound..<bytes.upperBound, first)
@@ -133,7 +133,8 @@ struct JournalScan {
 
     private mutating func add(_ sector: Sector, _ file: Int, _ offset: Int) {
         var trace = records[sector.number] ?? Trace(file: file, start: sector.recordStart(offset), sector: sector)
-        // Ignore sectors that contradict each other, because a journal cannot have written them.
+        // Ignore a sector that disagrees with the record's other sectors about its location or size, or that puts the
+        // record outside the file. The journal cannot have written it.
         guard trace.file == file, trace.start == sector.recordStart(offset), trace.start >= Sector.pageSize,
             fileSize == 0 || trace.end <= fileSize, trace.sector.contentSize == sector.contentSize
         else { return }
@@ -197,7 +198,7 @@ struct JournalScan {
         return false
     }
 
-    /// Reads some bytes of a file; none if it cannot be read.
+    /// Reads up to `count` bytes of a file at `offset`; returns an empty array if the read fails.
     private func bytes(_ file: Int, at offset: Int, count: Int) -> [UInt8] {
         (try? files[file]?.read(atMost: count, at: Int64(offset))) ?? []
     }
@@ -212,7 +213,7 @@ struct JournalScan {
         if let trace = records[missing] {
             place = (trace.file, trace.start)
         } else if let before = records[number], before.end < fileSize {
-            // The missing record is either here, or was the first one in the next record's file.
+            // The missing record either followed its predecessor directly, or began the next record's file.
             if isDamaged(before.file, before.end) { place = (before.file, before.end) }
         }
         return JournalDamage(number: missing, path: path(place.file), offset: place.offset, next: next?.key)

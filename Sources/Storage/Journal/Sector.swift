@@ -47,7 +47,7 @@ internal import Platform
 struct Sector {
     var number: UInt64
     var index: Int
-    /// The bytes of the record's content.
+    /// The size in bytes of the whole record's content, across all its sectors.
     var contentSize: Int
     var mark: UInt32
     var files: Int
@@ -65,14 +65,15 @@ struct Sector {
         (count(contentSize: contentSize) * size + pageSize - 1) / pageSize * pageSize
     }
 
-    /// The offset of the record in its file, for a sector at `offset`; negative for a sector that cannot be there.
+    /// The file offset at which this sector's record starts, given the sector's own `offset`; negative if the sector's
+    /// index is impossible at that offset.
     func recordStart(_ offset: Int) -> Int { offset - index * Self.size }
 }
 
 extension Sector {
     /// Writes the header of the sector at `start` of a buffer that already has the content.
     ///
-    /// It is inlined, because a call for each sector costs almost as much as the header.
+    /// It is inlined, because a function call per sector would cost almost as much as writing the header.
     @inline(__always) func seal(_ buffer: inout PageBuffer, at start: Int, _ place: Place) {
         var header = buffer.mutableBytes(at: start, size: Self.headerSize)
         header.storeBytes(of: number.bigEndian, toByteOffset: 8, as: UInt64.self)
