@@ -2,11 +2,12 @@ package import ArgumentParser
 private import TextFormats
 
 extension ParsableCommand {
-    /// Throws if an option that takes one value is given several different ones; the parser would keep only the last.
+    /// Throws if a single-value option is repeated with different values, of which the parser would keep only the last.
     ///
     /// `arguments`: The command line from which this command was parsed.
     package func checkRepeatedOptions(in arguments: [String]) throws(ValidationError) {
-        // The parser rejects a separate value that starts with two dashes, so every such word is an option.
+        // ArgumentParser never accepts a separate word that starts with `--` as an option's value, so every such word
+        // before the `--` terminator is an option name.
         let words = arguments.prefix { $0 != "--" }
         var values: [String: Set<Substring>] = [:]
         for (word, next) in zip(words, words.dropFirst() + [""]) where word.hasPrefix("--") {

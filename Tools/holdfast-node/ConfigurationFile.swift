@@ -25,7 +25,7 @@ final class ConfigurationFile: Sendable {
     private let given: [RegionID: Receiver]
     private let fault = Lock<String?>(nil)
 
-    /// Reads the file, if there is one; `given` are the receivers of the command line.
+    /// Reads the file at `path`, if one is given, and merges its receivers with those `given` on the command line.
     init(_ path: String?, beside given: [RegionID: Receiver]) throws {
         (self.path, self.given, receivers) = (path, given, Receivers(given))
         guard let path else { return }
@@ -108,7 +108,7 @@ final class ConfigurationFile: Sendable {
         return all
     }
 
-    /// `directory`: The directory against which relative paths are resolved.
+    /// Parses one `[regions.NAME]` table, and resolves relative file paths in it against `directory`.
     private static func receiver(_ table: TOMLTable, in directory: String) throws(Fault) -> Receiver {
         guard let url = table["url"]?.string else { throw Fault("'url' is missing or not a string") }
         var receiver: Receiver

@@ -25,8 +25,8 @@ import ToolOptions
 
     static func main() async {
         let words = Array(CommandLine.arguments.dropFirst())
-        // A replica's directory may be named like a subcommand, since --etcd disambiguates it. A local node needs a
-        // path such as './status'.
+        // If the arguments parse as `run` with --etcd, the first word is a replica's directory even if it is the name
+        // of a subcommand. For a local node, such a directory must be written as a path, such as './status'.
         let isReplica = (try? Run.parse(words))?.replica.etcd != nil
         let arguments = isReplica ? ["run"] + words : words
         if let command = try? parseAsRoot(arguments) {
@@ -37,7 +37,7 @@ import ToolOptions
 }
 
 extension ExitCode {
-    /// Writes a message to standard error.
+    /// Writes `message` to standard error, and creates the exit code for the caller to throw.
     init(_ code: Int32, reporting message: String) {
         // If standard error cannot be written, the message cannot be shown at all.
         try? FileHandle.standardError.write(contentsOf: Data("holdfast-node: \(printable(message))\n".utf8))

@@ -24,7 +24,9 @@ struct NodeProcess: Sendable {
     let logger: Logger
     let loop: any EventLoop = MultiThreadedEventLoopGroup.singleton.next()
 
-    /// The largest append body that is parsed on the event loop; parsing that much takes about a millisecond.
+    /// The size in bytes of the largest append request that is handled on the event loop.
+    ///
+    /// Parsing a body of this size takes about a millisecond.
     private static let shortBytesMax = 64 << 10
 
     var storeOptions: StoreOptions {
@@ -100,7 +102,8 @@ struct NodeProcess: Sendable {
         (state.exposure, state.credentialsProblem) = (endpoint.exposure, credentials.problem)
         state.configurationProblem = configuration.problem
         for path in certificates + configuration.receivers.current.values.compactMap(\.tls.certificatePath) {
-            // An unreadable file is reported where it is used. A chain expires when any of its certificates does.
+            // Skip an unreadable file, because the code that uses the certificate reports that error. The expiry time
+            // of a chain is the earliest expiry time of its certificates.
             let chain = try? NIOSSLCertificate.fromPEMBytes(try TextFile(reading: path).pem)
             state.certificates[path] = chain?.map { Int64($0.notValidAfter) }.min()
         }

@@ -58,7 +58,8 @@ struct Run: AsyncParsableCommand {
     func run() async throws {
         System.obeyEndingSignals()
         FileDescriptors.raiseLimit()
-        // From here on, signals are queued until the program reads them.
+        // From here on, SIGINT and SIGTERM do not kill the process, but are buffered until it reads them from
+        // `signals`.
         let signals = await UnixSignalsSequence(trapping: .sigint, .sigterm)
         let node = try node()
         do {
@@ -107,8 +108,9 @@ struct Run: AsyncParsableCommand {
         )
     }
 
-    /// Rejects a replica's directory for a local node and vice versa, because a second store would hide the writes in
-    /// the first.
+    /// Throws if a local node is given a replica's directory, or a replica is given the directory of a local store.
+    ///
+    /// The node would otherwise create a second store there, and never deliver the writes in the first.
     private func checkDirectory() throws {
         let shown = printable(directory)
         guard !directory.isEmpty else {

@@ -6,7 +6,7 @@ import Platform
 import TextFormats
 import ServerAPI
 
-/// Shows all replicas, all regions, the problems, and the next command for each problem.
+/// The `status` subcommand, which shows the replicas, the regions, and any problems with a suggested action for each.
 struct Status: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Show the replicas, the queues and any problems.",

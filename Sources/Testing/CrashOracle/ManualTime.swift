@@ -21,7 +21,7 @@ public final class ManualTime: TimeSource {
     /// Creates a clock that shows `wallMilliseconds` since 1970 UTC.
     public init(wallMilliseconds: Int64 = 0) { reading = Lock(Reading(wall: wallMilliseconds)) }
 
-    /// The wall time, which can be set back.
+    /// The wall-clock time in milliseconds since 1970 UTC, which a test can set to any value, even an earlier one.
     public var wallMilliseconds: Int64 {
         get { reading.withLock { $0.wall } }
         set { reading.withLock { $0.wall = newValue } }
@@ -48,7 +48,7 @@ public final class ManualTime: TimeSource {
         for sleeper in woken { sleeper.continuation.resume() }
     }
 
-    /// Moves the time forward until the first sleeping task wakes.
+    /// Advances the clock to the earliest deadline of any sleeping task, which wakes that task.
     ///
     /// - Returns: The milliseconds that passed; nil if no task sleeps.
     @discardableResult

@@ -2,7 +2,7 @@ private import Platform
 
 /// A new directory for a test, which is removed with its contents when the last reference to it is released.
 public final class TemporaryDirectory: Sendable {
-    /// Its path.
+    /// The path of the directory.
     public let path: String
 
     /// Creates a directory in `parent`; without `parent`, in the directory that `TMPDIR` names, or in `/tmp`.

@@ -12,7 +12,7 @@ package struct WriteSource: Sendable, Hashable {
         self.incarnation = incarnation
     }
 
-    /// The write with this sequence number.
+    /// Returns the write with this sequence number, which is always the same for one seed.
     ///
     /// Keys come from a small set. Most values are small, but some are empty or large, and some writes are deletions.
     package func write(_ sequence: UInt64) -> OutstandingWrite {

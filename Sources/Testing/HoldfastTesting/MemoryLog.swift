@@ -25,7 +25,7 @@ public final class MemoryLog: ReplicatedLog {
 
         /// No faults, but deliveries are still split.
         public static var none: Self { Self() }
-        /// Every fault.
+        /// A preset that enables every kind of fault, with probabilities from 0.1 to 0.3.
         public static var all: Self {
             var faults = Self()
             faults.unknownButPut = 0.1
@@ -36,7 +36,7 @@ public final class MemoryLog: ReplicatedLog {
             return faults
         }
 
-        /// Creates the same faults as ``none``.
+        /// Creates settings that inject no faults but still split deliveries, like ``none``.
         public init() {}
     }
 
@@ -223,13 +223,13 @@ public final class MemoryLog: ReplicatedLog {
         continuation.finish()
     }
 
-    /// The newest index.
+    /// Returns the highest index that the log has assigned, which a linearizable read must wait for.
     public func barrier() async throws(HoldfastError) -> UInt64 {
         try check()
         return state.withLock { $0.nextIndex - 1 }
     }
 
-    /// Removes entries up to an index, and the identities of their proposals.
+    /// Removes the entries up to and including `index`, and forgets their proposal IDs for deduplication.
     public func trim(through index: UInt64) async throws(HoldfastError) {
         try check()
         guard !refusesTrims else {
@@ -261,7 +261,7 @@ public final class MemoryLog: ReplicatedLog {
         state.withLock { $0.members[member] = nil }
     }
 
-    /// Stores a manifest, unless the log has a newer one.
+    /// Stores the manifest of a snapshot, unless the stored manifest has the same or a higher index.
     public func publish(_ snapshot: SnapshotManifest) async throws(HoldfastError) {
         try check()
         state.withLock { state in
@@ -269,7 +269,7 @@ public final class MemoryLog: ReplicatedLog {
         }
     }
 
-    /// The newest manifest.
+    /// Returns the manifest of the published snapshot with the highest index; nil if none was published.
     public func newestSnapshot() async throws(HoldfastError) -> SnapshotManifest? {
         try check()
         return state.withLock { $0.snapshot }
@@ -361,7 +361,9 @@ public final class MemoryLog: ReplicatedLog {
 }
 
 extension MemoryLog.State {
-    /// Adds a command, unless the log has its identity, and then the delayed proposals that are due.
+    /// Adds a command unless its proposal ID is already in the log, and returns the command's index.
+    ///
+    /// It then adds the delayed proposals that have become due.
     fileprivate mutating func put(_ command: [UInt8], _ id: ProposalID) -> UInt64 {
         let index = known[id] ?? add(command, id)
         for place in late.indices { late[place].after -= 1 }
@@ -371,7 +373,7 @@ extension MemoryLog.State {
     }
 
     private mutating func add(_ command: [UInt8], _ id: ProposalID) -> UInt64 {
-        // Gaps are allowed: an engine has entries that are not for the state machine.
+        // Skip an index at random, as a real engine does for internal entries that the state machine never sees.
         nextIndex += UInt64.random(in: 0...1, using: &random)
         let index = nextIndex
         nextIndex += 1

@@ -40,14 +40,16 @@ struct ClientOptions: ParsableArguments {
 /// The address, credentials and limits with which a node serves its HTTP API.
 struct APIEndpoint: Sendable {
     let address: ListenAddress
-    /// The URL at which other replicas reach it.
+    /// The base URL at which other replicas reach this node's HTTP API.
     let base: String
     let credentials: Credentials
     let limits: APILimits
     /// A warning if the API listens beyond loopback without both TLS and authentication; nil otherwise.
     let exposure: String?
 
-    /// `advertise`: A URL, or `HOST:PORT`; nil for the address itself.
+    /// Parses the listen address, and loads the certificates and tokens.
+    ///
+    /// `advertise` is the URL or `HOST:PORT` at which other machines reach the node; nil means the listen address.
     init(_ listen: String, advertise: String?, _ options: CredentialOptions, _ clients: ClientOptions) throws {
         address = try ListenAddress(listen)
         let isEncrypted = options.certificate != nil

@@ -13,7 +13,7 @@ struct BrowserRules: Sendable {
     /// The host names of this node, in addition to IP addresses and `localhost`.
     private let names: Set<String>
 
-    /// `names`: The hosts in this replica's addresses.
+    /// Creates rules that accept the host `names`, and this machine's host name with or without its domain.
     init(names: [String]) {
         let host = ProcessInfo.processInfo.hostName
         self.names = Set((names + [host, String(host.prefix { $0 != "." })]).map { $0.lowercased() })

@@ -39,7 +39,7 @@ struct CredentialOptions: ParsableArguments {
 
 /// The certificates and tokens of the HTTP API, which can change while the process runs.
 final class Credentials: Sendable {
-    /// Why a file cannot be used.
+    /// An error that explains why a certificate, key or token file cannot be used.
     struct Fault: Error, CustomStringConvertible {
         var description: String
         init(_ description: String) { self.description = description }
@@ -50,11 +50,12 @@ final class Credentials: Sendable {
         var files: TLSFiles
         /// The TLS context for incoming connections; nil without TLS.
         var server: NIOSSLContext?
-        /// Why other replicas cannot connect to ``server``, although other clients may.
+        /// A warning if other replicas would fail the TLS handshake with ``server``, although other clients may
+        /// succeed.
         var peerProblem: String?
-        /// Why the TLS files that are on disk now were rejected.
+        /// The error of the last reload of the TLS files, if it failed and the previous certificates are still in use.
         var filesProblem: String?
-        /// Nil if clients need no token.
+        /// The accepted bearer tokens and their roles; nil if clients need no token.
         var tokens: Tokens?
         var tokensProblem: String?
     }
@@ -66,7 +67,7 @@ final class Credentials: Sendable {
     private let host: String?
     private let content: Lock<Content>
 
-    /// Reads the files.
+    /// Reads the certificate, key and token files, and throws if one of them is unusable.
     ///
     /// `clients`: The PEM file of the authority that signs the clients' certificates.
     /// `host`: The host at which other replicas reach this one; nil for a process that is only a client.
@@ -86,12 +87,13 @@ final class Credentials: Sendable {
 
     /// The TLS context for the next incoming connection; nil without TLS.
     var server: NIOSSLContext? { content.withLock { $0.server } }
-    /// Nil if clients need no token.
+    /// The bearer tokens that are currently accepted, and their roles; nil if clients need no token.
     var tokens: Tokens? { content.withLock { $0.tokens } }
     /// Whether clients need a certificate.
     var needsCertificates: Bool { paths["--http-clients"] != nil }
 
-    /// What is wrong with the files, for the log and the status; nil if nothing.
+    /// The current problems with the certificate and token files, for the log and the node's status; nil if there are
+    /// none.
     var problem: String? {
         let all = content.withLock { [$0.tokensProblem, $0.filesProblem, $0.peerProblem] }.compactMap(\.self)
         return all.isEmpty ? nil : all.joined(separator: " ")
@@ -129,7 +131,8 @@ final class Credentials: Sendable {
         }
     }
 
-    /// Applies the valid lines even if others are invalid, because the edit may have revoked a token.
+    /// Reloads the token file, and applies its valid lines even if others are invalid, so that a revocation takes
+    /// effect.
     private func reloadTokens() {
         let (tokens, problem) = Self.readTokens(tokensPath, replacing: self.tokens)
         let effect = tokens == nil ? "The node keeps its previous tokens." : "The node uses the remaining lines."

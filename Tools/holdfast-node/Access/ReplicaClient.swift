@@ -40,11 +40,13 @@ struct ReplicaClient: Sendable {
     /// Streams the response body to `take`, and returns the status code.
     func get(_ url: URL, _ take: (ByteBuffer) throws -> Void) async throws(Failure) -> Int {
         do {
-            // Writing the parts to a file blocks, so leave the caller's event loop.
+            // `take` may block while it writes the body to a file, so run on the global executor instead of the
+            // caller's event loop.
             return try await withTaskExecutorPreference(globalConcurrentExecutor) {
                 try await connect(url).executeThenClose { inbound, outbound in
                     let request: [HTTPClientRequestPart] = [.head(head(url)), .end(nil)]
-                    // If the write fails, the read below reports the cause.
+                    // Ignore an error in sending the request, because reading the response below then fails with the
+                    // cause.
                     try? await outbound.write(contentsOf: request)
                     var status = 0
                     for try await part in inbound {

@@ -9,7 +9,7 @@ import TextFormats
 struct TLSFiles: Sendable, Equatable {
     typealias Fault = Credentials.Fault
 
-    /// The paths and the contents, by option.
+    /// The path of each file, keyed like `contents` by the command-line option that names it, such as `--http-key`.
     private let paths: [String: String]
     private let contents: [String: Result<TextFile, TextFile.Fault>]
 
@@ -18,7 +18,7 @@ struct TLSFiles: Sendable, Equatable {
         contents = paths.mapValues { path in Result { () throws(TextFile.Fault) in try TextFile(reading: path) } }
     }
 
-    /// The settings for requests to a replica.
+    /// Builds the client-side TLS context with which this process sends requests to a replica.
     func client(verifying verification: CertificateVerification = .fullVerification) throws(Fault) -> NIOSSLContext {
         var configuration = TLSConfiguration.makeClientConfiguration()
         configuration.minimumTLSVersion = .tlsv12

@@ -6,7 +6,7 @@ import RaftApply
 import ServerAPI
 import TextFormats
 
-/// The log on etcd, and the HTTP APIs of the other replicas.
+/// Gives the node's API access to the rest of its cluster: the replicated log in etcd, and the other replicas.
 struct ClusterOnEtcd: Cluster {
     let log: EtcdLog
     let snapshots: HTTPSnapshots

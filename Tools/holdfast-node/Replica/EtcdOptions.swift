@@ -2,7 +2,7 @@
 import ArgumentParser
 import ToolOptions
 
-/// The options that name a log in etcd, and make the node a replica.
+/// The command-line options that locate a replicated log in etcd, and make the node a replica.
 struct EtcdOptions: ParsableArguments {
     @Option(
         help: """

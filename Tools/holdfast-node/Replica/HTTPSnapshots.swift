@@ -60,7 +60,7 @@ struct HTTPSnapshots: SnapshotTransport {
         HoldfastError(code: .logUnavailable, message: message + " The replica will retry.")
     }
 
-    /// The file of a snapshot that this member offers.
+    /// Returns the local path of the snapshot file `name`, which this replica serves to the other replicas.
     func file(named name: String) -> String { local.path + "/" + name }
 }
 #endif

@@ -14,7 +14,8 @@ import ToolOptions
 extension NodeProcess {
     /// Runs a replica until the task is cancelled.
     func runReplica(_ endpoints: String, _ options: EtcdOptions, _ retention: RetentionOptions) async throws {
-        // The log, short requests and the state machine share one event loop, so an append needs no thread switch.
+        // The etcd client, cheap HTTP requests and the state machine share one event loop, so that an append needs no
+        // thread switch.
         let executor = HandedExecutor { [loop] in loop.execute($0) }
         let log: EtcdLog
         do {

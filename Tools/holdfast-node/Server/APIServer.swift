@@ -21,7 +21,7 @@ struct APIServer: Sendable {
     var loop: any EventLoop = MultiThreadedEventLoopGroup.singleton.next()
     var logger = Logger(label: "holdfast-node")
     var limits = APILimits()
-    /// The certificate for the next connection; nil without TLS.
+    /// Returns the TLS context, with the current certificate, for a new connection; nil without TLS.
     var tls: @Sendable () -> NIOSSLContext? = { nil }
     /// Authenticates the client, and throws ``BadRequest`` if it is not authorised; runs before the body is read.
     var admit: @Sendable (inout APIRequest, HTTPRequest, any Channel) throws -> Void = { _, _, _ in }
@@ -41,7 +41,7 @@ struct APIServer: Sendable {
             configuration: .init(idleTimeout: Self.idleTimeout)
         )
         var quiet = logger
-        // Hummingbird logs a normal shutdown as an error.
+        // Suppress Hummingbird's messages below `critical`, because it logs a normal shutdown as an error.
         quiet.logLevel = .critical
         let server = Server(
             childChannelSetup: APIChannel(http: http, connections: connections, tls: tls),
@@ -56,9 +56,11 @@ struct APIServer: Sendable {
             eventLoopGroup: loop,
             logger: quiet
         )
-        // Connections inherit the executor, so that short requests need no thread switch.
+        // The tasks of all connections inherit this executor, which runs them on the event loop, so that cheap requests
+        // need no thread switch.
         let executor = HandedExecutor.forRequests { [loop] in loop.execute($0) }
-        // NIO traps if the server's own task is cancelled while a new connection waits for it.
+        // Run the server in an unstructured task, which cancellation does not reach, and shut it down explicitly. NIO
+        // traps if the server's task is cancelled while a new connection is waiting to be served.
         let serving = Task(executorPreference: executor) { try await server.run() }
         let result = await withTaskCancellationHandler {
             await serving.result
@@ -105,7 +107,7 @@ struct APIServer: Sendable {
             }
         } catch let refusal as BadRequest {
             response = Response(refusal.response)
-            // The rest of the body is not read.
+            // The rest of a rejected request's body is never read, so the connection cannot be reused.
             if length > 0 || request.headers[.transferEncoding] != nil { response.headers[.connection] = "close" }
         }
         if request.method == .head {

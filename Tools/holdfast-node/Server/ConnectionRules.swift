@@ -21,11 +21,13 @@ final class ConnectionRules: ChannelDuplexHandler {
         case nothing, part, head
     }
 
-    /// How long to linger, because closing while the client still sends causes a reset that discards the response.
+    /// How long a rejected or half-closed connection stays open before the server closes it fully.
+    ///
+    /// Closing it while the client is still sending would cause a TCP reset, which can discard the response.
     private static let lingerTime = TimeAmount.seconds(5)
 
     private let limits: APILimits
-    /// The error for every request on this connection; nil if they are served normally.
+    /// The error response for a connection that exceeds the connection limit; nil if requests are served normally.
     private let refusal: BadRequest?
     /// The requests whose responses are not complete yet, in order of arrival.
     private var unanswered: [(version: HTTPVersion, isKeptAlive: Bool)] = []
@@ -59,7 +61,8 @@ final class ConnectionRules: ChannelDuplexHandler {
             arrival = .head
             unanswered.append((head.version, head.isKeepAlive))
             if let refusal { return refuse(refusal, context) }
-            // Hummingbird closes the connection only if it sees exactly this header.
+            // Normalise the request to `Connection: close`, because Hummingbird closes the connection only for exactly
+            // this header.
             if !head.isKeepAlive { head.headers.replaceOrAdd(name: "Connection", value: "close") }
             context.fireChannelRead(wrapInboundOut(.head(head)))
         case .body: context.fireChannelRead(data)

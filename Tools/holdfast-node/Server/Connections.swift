@@ -10,7 +10,7 @@ import Platform
 import ReplayStore
 import ServerAPI
 
-/// Prepares each connection for HTTP/1.1, with the newest certificate.
+/// Sets up the pipeline of each accepted connection: TLS with the current certificate, HTTP/1.1 and `ConnectionRules`.
 struct APIChannel: ServerChildChannel {
     let http: HTTP1Channel
     let connections: Connections
@@ -53,12 +53,13 @@ final class Connections: Sendable {
 
     init(_ limits: APILimits) { self.limits = limits }
 
-    /// Returns a delegate that leaves further connections in the listen backlog.
+    /// Returns a delegate that stops accepting, and leaves new connections in the listen backlog, while too many are
+    /// open.
     func gate(_ logger: Logger) -> any AvailableConnectionsDelegate {
         AcceptGate(connectionsMax: limits.connections + Self.refusedMax, logger: logger)
     }
 
-    /// Adds a connection; returns the reason if its requests are refused.
+    /// Registers a new connection, and returns the error to send to its client if it exceeds the connection limit.
     func add(_ channel: any Channel) -> BadRequest? {
         let id = ObjectIdentifier(channel)
         let count = channels.withLock { channels in
@@ -77,7 +78,7 @@ final class Connections: Sendable {
 
 /// Stops accepting connections at the limit, or before they exhaust the process's file descriptors.
 private struct AcceptGate: AvailableConnectionsDelegate {
-    /// The descriptors that are left to the store, etcd, the regions and the control socket.
+    /// The number of file descriptors that are reserved for the store, etcd, deliveries and the control socket.
     private static let descriptorsReserved = max(32, min(1024, FileDescriptors.limit / 8))
 
     let connectionsMax: Int
@@ -92,7 +93,8 @@ private struct AcceptGate: AvailableConnectionsDelegate {
 
     func isAcceptingNewConnections() -> Bool {
         guard count < connectionsMax else { return false }
-        // The server checks again only when a connection closes, so it must always accept at least one.
+        // Always accept a connection if none is open. The server calls this method again only when a connection closes,
+        // so it would otherwise never resume accepting.
         guard count > 0, !FileDescriptors.hasSpare(reserving: Self.descriptorsReserved) else { return true }
         if messages.admit() != nil {
             logger.warning(

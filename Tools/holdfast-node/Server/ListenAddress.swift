@@ -30,7 +30,7 @@ struct ListenAddress: Sendable, CustomStringConvertible {
     /// The address as it is written in a URL.
     var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
 
-    /// Whether only programs on this machine reach it.
+    /// Whether the host resolves to a loopback address, which only programs on this machine can reach.
     var isLoopback: Bool { (try? SocketAddress.makeAddressResolvingHost(host, port: Int(port)))?.isLoopback ?? false }
 }
 

@@ -19,7 +19,7 @@ extension Response {
             body = bytes.isEmpty ? ResponseBody() : ResponseBody(byteBuffer: ByteBuffer(bytes: bytes))
         case .file(let file, let size):
             body = ResponseBody(contentLength: size) { writer in
-                // Reading blocks, so leave the event loop.
+                // Reading the file is blocking I/O, so do it on the global executor instead of the event loop.
                 try await withTaskExecutorPreference(globalConcurrentExecutor) {
                     try await Self.send(file, size, to: &writer)
                 }

@@ -38,13 +38,13 @@ public struct ConservationOracle: Sendable {
     public struct Call: Sendable, Hashable {
         /// The call's number, from 1.
         public var number: UInt64
-        /// The regions of the call.
+        /// The regions to whose queues the writes are appended.
         public var regions: [RegionID]
-        /// The writes.
+        /// The writes to append, in order.
         public var writes: [OutstandingWrite]
     }
 
-    /// The most entries in a batch, and so the most that may be delivered again after a crash.
+    /// The maximum number of entries in a batch, which also limits how many may be redelivered after a crash.
     public let windowEntries: Int
     let source: WriteSource
     var accounts: [RegionID: RegionAccount] = [:]
@@ -52,15 +52,16 @@ public struct ConservationOracle: Sendable {
     private struct OpenCall {
         var regions: [RegionID]
         var sequences: Range<UInt64>
-        /// The regions for which no receipt has been recorded.
+        /// The regions of this append for which no receipt has been recorded yet.
         var unanswered: [RegionID]
     }
 
-    /// Calls that have not returned, by number.
+    /// The appends that were issued but have not returned, by call number.
     private var open: [UInt64: OpenCall] = [:]
-    /// Calls whose receipts reported duplicates, because an earlier attempt had queued their writes.
+    /// The appends whose receipts reported duplicates because an earlier attempt had queued their writes, by call
+    /// number.
     ///
-    /// The next comparison verifies that the earlier attempt was atomic.
+    /// The next comparison with the store verifies that the earlier attempt was atomic.
     private var repeated: [UInt64: OpenCall] = [:]
     private var nextCall: UInt64 = 1
     private var nextSequence: UInt64 = 1
@@ -96,7 +97,7 @@ public struct ConservationOracle: Sendable {
         return call
     }
 
-    /// The next call and its event, without issuing the call.
+    /// Returns the append that `issue(_:to:)` would generate next, and its `issued` event, without recording it.
     package func nextIssue(_ count: Int, to regions: [RegionID]) -> (CrashEvent, Call) {
         let sequences = nextSequence..<(nextSequence + UInt64(max(0, count)))
         let call = Call(number: nextCall, regions: regions, writes: sequences.map(source.write))
@@ -110,7 +111,8 @@ public struct ConservationOracle: Sendable {
 
     /// Records that an append was refused, so that the store has none of its writes.
     ///
-    /// Do not report a call with an unknown outcome, nor a repetition of such a call.
+    /// Do not use this for an append whose outcome is unknown, or for a retry of such an append, because the store may
+    /// have its writes.
     public mutating func refused(_ call: Call) { apply(.refused(call: call.number)) }
 
     /// Records that a receiver got a batch; call it before the batch is acknowledged.
@@ -140,7 +142,7 @@ public struct ConservationOracle: Sendable {
         apply(.retrying(region, positions: letters.map(\.position)))
     }
 
-    /// Announces deliberate damage: these entries may be lost as damaged or missing, and need not be received.
+    /// Announces that the test will corrupt the entries at `positions`, so that their loss is not a violation.
     public mutating func willDamage(_ positions: ClosedRange<UInt64>, of region: RegionID) {
         apply(.damaging(region, positions))
     }
@@ -156,8 +158,9 @@ public struct ConservationOracle: Sendable {
 
     /// Checks a closed store in full, and compares it with the recorded steps.
     ///
-    /// This decides whether the steps happened that were in flight when a process died. So call it after each crash,
-    /// before the store is used again. You can call it at any time, and repeatedly; violations stay.
+    /// The comparison also determines whether the operations that a crash interrupted took effect, so call this method
+    /// after each crash, before the store is used again. You can call it at any time, and repeatedly. A violation that
+    /// was found once is also returned by every later call.
     ///
     /// - Parameter path: The store's directory. This process must not have the store open.
     /// - Returns: Every violation so far, in the order in which they were found; none if the store is right.
@@ -170,7 +173,7 @@ public struct ConservationOracle: Sendable {
         return violations(in: try QueueContents.read(storeAt: path))
     }
 
-    /// Whether a finding is deliberate damage that the store has not set aside yet.
+    /// Whether a finding of the store check concerns only positions that the test has damaged on purpose.
     private func isExpected(_ finding: StoreCheck.Finding) -> Bool {
         guard let region = finding.region, let first = finding.first else { return false }
         return accounts[region]?.isDamaged(first...max(first, finding.last ?? first)) == true
@@ -212,12 +215,12 @@ public struct ConservationOracle: Sendable {
         }
     }
 
-    /// The counts over all regions.
+    /// The counts of what happened to the issued writes, summed over all regions.
     public var tally: ConservationTally {
         accounts.values.reduce(into: ConservationTally(issued: nextSequence - 1)) { $0.add($1.tally) }
     }
 
-    /// Records an event.
+    /// Updates the oracle's expectations with an event of the test, which may have been read from a crash journal.
     package mutating func apply(_ event: CrashEvent) {
         switch event {
         case .issued(let call, let regions, let sequences):
@@ -250,27 +253,27 @@ public struct ConservationOracle: Sendable {
 
 /// Counts of what happened to the writes of a ``ConservationOracle``.
 public struct ConservationTally: Sendable, Hashable {
-    /// Writes that were issued.
+    /// The number of writes that the oracle generated.
     public var issued: UInt64
-    /// Writes whose append returned, counted once for each region.
+    /// The number of writes whose append returned, counted once for each region.
     public var acknowledged: UInt64 = 0
-    /// Entries that a receiver got in batches, each counted once.
+    /// The number of distinct entries that a receiver got in batches.
     public var received: UInt64 = 0
-    /// Entries that a receiver got again.
+    /// The number of times that an entry was delivered to a receiver again.
     public var redelivered: UInt64 = 0
-    /// Entries that were drained.
+    /// The number of entries that were drained.
     public var drained: UInt64 = 0
-    /// Entries that were dropped or discarded, and are recorded among the lost entries.
+    /// The number of entries that the store records as lost for a reason other than damage, such as being dropped.
     public var dropped: UInt64 = 0
-    /// Dead letters, at the last comparison with the store.
+    /// The number of dead letters at the last comparison with the store.
     public var dead: UInt64 = 0
-    /// Dead letters that were queued again.
+    /// The number of dead letters that were queued again.
     public var retried: UInt64 = 0
 
-    /// Creates counts.
+    /// Creates a tally in which every count except `issued` is 0.
     public init(issued: UInt64) { self.issued = issued }
 
-    /// Adds the counts of other writes.
+    /// Adds each count of another tally to the corresponding count of this one.
     public mutating func add(_ other: Self) {
         issued += other.issued
         acknowledged += other.acknowledged

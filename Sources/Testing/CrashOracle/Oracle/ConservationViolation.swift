@@ -4,20 +4,21 @@ public import Holdfast
 public struct ConservationViolation: Sendable, Hashable, CustomStringConvertible {
     /// The kind of mistake.
     public enum Kind: String, Sendable, Hashable, CaseIterable {
-        /// A write is gone, or only a part of the writes of its call is there.
+        /// A write has disappeared, or the queue has only some of the writes of one append.
         ///
-        /// Its append had returned, or it had a position. But it was not received, is not queued, and is not recorded
-        /// among the lost entries.
+        /// The write's append had returned, or the write had a position. However, it was not received, is not queued,
+        /// and is not recorded among the lost entries.
         case missing
         /// The bytes of a write differ from the issued ones.
         case changed
-        /// Writes were received, or are queued, in another order than that of their appends or of their call.
+        /// Writes were received or queued in an order that contradicts the order of their appends, or within one
+        /// append.
         case outOfOrder
-        /// A write was received again that was not in flight, or is queued twice.
+        /// A write is queued twice, or was received again although it was not awaiting an acknowledgement.
         case doubled
         /// A write appeared that was not issued for the region.
         case notIssued
-        /// A counter differs from the oracle's own count.
+        /// A counter in the queue's statistics differs from the oracle's own count.
         case counter
         /// The full check of the store found an error.
         case damaged
@@ -29,9 +30,9 @@ public struct ConservationViolation: Sendable, Hashable, CustomStringConvertible
     public var kind: Kind
     /// The region of the queue; nil if the violation concerns no single region.
     public var region: RegionID?
-    /// The first and the last position; nil if there is none.
+    /// The range of queue positions that the violation affects; nil if it has no position.
     public var positions: ClosedRange<UInt64>?
-    /// The expected and the actual state, for people.
+    /// A human-readable description of the expected and the actual state.
     public var detail: String
 
     /// Creates a violation.

@@ -1,6 +1,6 @@
 import Holdfast
 
-/// A call that changes the controller's own state.
+/// A controller call that changes roles, states, the configuration or a queue's settings.
 enum ControllerCall: Sendable {
     case heartbeat(RegionID)
     case tick
@@ -15,12 +15,12 @@ enum ControllerCall: Sendable {
 
     private static let reason = "a crash test"
 
-    /// The codes of refusals, which change nothing.
+    /// The error codes with which the controller may refuse one of these calls without changing anything.
     static let refusals: [HoldfastError.Code] = [
         .illegalTransition, .noSecondaryAvailable, .replayPending, .needsResync,
     ]
 
-    /// Makes the call.
+    /// Calls the corresponding method of `controller`, and returns the failover events that it caused.
     func make(on controller: RegionFailoverController) async throws(HoldfastError) -> [FailoverEvent] {
         switch self {
         case .heartbeat(let region): return try await controller.heartbeat(region)
@@ -38,10 +38,10 @@ enum ControllerCall: Sendable {
         }
     }
 
-    /// Predicts the state of `controller` after the call, and the call's events; no other call may run meanwhile.
+    /// Returns the current state of `controller`, and predicts the state and the events that this call will produce.
     ///
-    /// The prediction comes from `FailoverMachine`, a value that is independent of the store, so the test detects a
-    /// store that loses part of the state.
+    /// No other call may run on the controller meanwhile. The prediction comes from `FailoverMachine`, a value that is
+    /// independent of the store, so the test detects a store that loses part of the state.
     func forecast(
         _ controller: RegionFailoverController
     ) async throws(HoldfastError) -> (before: ControllerPromise, after: ControllerPromise, words: [String]) {

@@ -2,14 +2,14 @@ package import Holdfast
 private import ReplayFormat
 private import ReplayStore
 
-/// The controller's own state: everything that its calls change, except for entries.
+/// A comparable summary of a controller's state, without the entries of its queues.
 ///
 /// The epoch, regions, roles, states, limits and pauses are encoded in one string, which is only tested for equality.
 package struct ControllerPromise: Sendable, Hashable {
-    /// The settings of a queue that calls can change.
+    /// The limits of a queue, and whether its replay is paused.
     struct Settings: Sendable, Hashable {
         var limits = QueueLimits.unlimited
-        /// The reason for the pause of its replay; nil if it is not paused.
+        /// The reason why the queue's replay is paused; nil if it is not paused.
         var pause: String?
 
         init() {}
@@ -61,7 +61,8 @@ package struct ControllerPromise: Sendable, Hashable {
 
     /// Encodes each event as a token without spaces, and without its timestamp.
     ///
-    /// It leaves out events that no call causes: those of a queue that becomes empty or drops entries.
+    /// It omits `replayed` and `resyncNeeded`, which result from a queue becoming empty or dropping entries, and so
+    /// cannot be predicted from a controller call.
     package static func words(_ events: [FailoverEvent]) -> [String] {
         events.compactMap { event in
             let more: [String]
@@ -80,14 +81,14 @@ package struct ControllerPromise: Sendable, Hashable {
     }
 }
 
-/// The controller's state in a store.
+/// The controller's state and event history, as read from a store on disk.
 struct StoredController: Sendable {
     var promise: ControllerPromise
     /// The encoded events that the history still retains.
     var words: [String]
-    /// Whether the history still has every event.
+    /// Whether the history still begins with event number 1, which means that no event has been evicted.
     var isWhole: Bool
-    /// Whether the history is full.
+    /// Whether the history has reached its capacity, so that each new event evicts the oldest one.
     var isFull: Bool
 }
 
@@ -112,7 +113,7 @@ extension StoredController {
         }
     }
 
-    /// Whether the history equals `all`, apart from older events that were evicted because it was full.
+    /// Whether the stored history equals the expected events `all`, or is full and equals the newest of them.
     func has(_ all: [String]) -> Bool {
         isWhole ? words == all : isFull && words.count <= all.count && words[...] == all.suffix(words.count)
     }
@@ -120,7 +121,7 @@ extension StoredController {
 
 /// The controller state that a ``CrashVerifier`` expects in the store.
 struct ControllerAccount: Sendable {
-    /// A call in flight, which may or may not have taken effect.
+    /// The predicted result of a controller call that has started, and may or may not have taken effect.
     private struct Call: Sendable {
         var after: ControllerPromise
         var words: [String]
@@ -130,14 +131,16 @@ struct ControllerAccount: Sendable {
     private var words: [String] = []
     private var underway: Call?
     private(set) var violations = ConservationViolations()
-    /// The number of calls that were in flight when their process died: not applied (`old`), and applied (`new`).
+    /// The numbers of controller calls that were interrupted by a crash, by their result.
+    ///
+    /// `old` counts those that left the stored state unchanged, and `new` counts those that took effect.
     private(set) var settled = (old: 0, new: 0)
 
     mutating func apply(_ event: CrashEvent) {
         switch event {
         case .controlling(let before, let after, let words):
-            // A call from an earlier process is still unresolved. If the new call starts from the state that it
-            // predicted, it took effect.
+            // A call of an earlier process may still be unresolved. That call took effect if the new call starts from
+            // the state that was predicted for the earlier one.
             if let call = underway, call.after == before { end(call) }
             if let known { expect(known, before, "before a call, and no call was made since") }
             known = before
@@ -163,7 +166,7 @@ struct ControllerAccount: Sendable {
 
     private mutating func note(_ detail: String) { violations.add(.controller, nil, nil) { detail } }
 
-    /// Compares the store with the expected state, and decides whether the call in flight happened.
+    /// Compares the stored state with the expected one, and determines whether an interrupted call took effect.
     mutating func compare(_ found: StoredController) {
         defer { (known, underway) = (found.promise, nil) }
         guard let known else {

@@ -7,9 +7,9 @@ internal import StoreTools
 public struct QueueContents: Sendable, Hashable {
     /// A range of positions that left the queue without being received, from the records of lost entries.
     public struct Departure: Sendable, Hashable {
-        /// Why they left: `dropped`, `expired`, `removed`, `damaged`, `missing` or `discarded`.
+        /// Why the entries left the queue: `dropped`, `expired`, `removed`, `damaged`, `missing` or `discarded`.
         public var reason: String
-        /// The positions.
+        /// The range of queue positions that the record covers.
         public var positions: ClosedRange<UInt64>
         /// The number of entries in the range that this record accounts for.
         public var entries: UInt64
@@ -34,7 +34,7 @@ public struct QueueContents: Sendable, Hashable {
     /// The records of the queue's lost entries.
     public var departures: [Departure]
 
-    /// Creates contents.
+    /// Creates the contents of one region from their parts.
     public init(
         statistics: QueueStatistics,
         entries: [QueueEntry],
@@ -91,7 +91,8 @@ public struct QueueContents: Sendable, Hashable {
         } catch let error as HoldfastError {
             throw error
         } catch {
-            // The closure above throws nothing.
+            // This branch is unreachable, because the closure above does not throw and the reader throws only
+            // `HoldfastError`.
             throw HoldfastError(code: .ioFailed, message: "The ledger could not be read: \(error).")
         }
         return all

@@ -2,16 +2,16 @@ import Holdfast
 
 /// What an interrupted call of `append` left in one region.
 enum CallTrace: Sendable {
-    /// At least one of its writes was assigned a position, so all of them must have been.
+    /// At least one write of the append has a position in the queue, so atomicity requires that all of them do.
     case found
-    /// It left nothing.
+    /// None of the append's writes reached the queue.
     case nothing
-    /// Its writes may be among the entries that left the queue before the test saw them.
+    /// None of the append's writes was seen, but they may have been queued and then removed before the test saw them.
     case unknown
 }
 
 extension RegionAccount {
-    /// Checks that the writes of a call are either all absent, or at consecutive positions in the order of the call.
+    /// Checks that the writes of one append are either all absent, or at consecutive positions in their original order.
     ///
     /// Call it after ``compare(_:_:)``, which finds the position of each write.
     func trace(of sequences: Range<UInt64>, _ violations: inout ConservationViolations) -> CallTrace {
@@ -43,7 +43,10 @@ extension RegionAccount {
         position > 0 && position < UInt64(places.count) && places[Int(position)].sequence == 0
     }
 
-    /// Whether the call could fit into a run of positions whose writes the test never saw.
+    /// Whether an append could have been queued and removed unseen.
+    ///
+    /// That requires as many consecutive positions with unknown writes as the append has writes, after the last
+    /// position that any receipt had reported when the append was issued.
     private func mayHaveLeft(_ sequences: Range<UInt64>) -> Bool {
         guard !sequences.isEmpty else { return true }
         var run = 0

@@ -2,21 +2,21 @@ import Holdfast
 
 /// The expected history of one region's queue, which a ``ConservationOracle`` compares with the store.
 struct RegionAccount: Sendable {
-    /// What is known of a write.
+    /// What the oracle knows about one write: whether its append has returned, and where it was queued.
     struct Fate {
         var isIssued = false
         var isAcknowledged = false
-        /// 0 if it is unknown.
+        /// The write's latest position in the queue; 0 if it is unknown.
         var position: UInt64 = 0
-        /// The first known position: a dead letter that is queued again gets another one.
+        /// The write's first known position, which differs from `position` if it was requeued as a dead letter.
         var appendedAt: UInt64 = 0
         /// The highest position in any receipt when the write was issued; the write's own position must be higher.
         var after: UInt64 = 0
     }
 
-    /// What is known of a position.
+    /// What the oracle knows about one queue position: which write it holds, and whether that was delivered.
     struct Place {
-        /// 0 if it is unknown.
+        /// The sequence number of the write at this position; 0 if it is unknown.
         var sequence: UInt64 = 0
         var isReceived = false
         var isDrained = false
@@ -28,13 +28,13 @@ struct RegionAccount: Sendable {
     /// `fates` is indexed by sequence number and `places` by position; both start at 1.
     private(set) var fates: [Fate] = [Fate()]
     private(set) var places: [Place] = [Place()]
-    /// No position up to this one may be received again.
+    /// The position up to which all entries have left the queue, so that receiving one of them again is a violation.
     private var settledThrough: UInt64 = 0
     /// The highest position in any append receipt.
     private var highestReceiptPosition: UInt64 = 0
-    /// The last position that was received.
+    /// The highest position that has been received or drained.
     private var receivedThrough: UInt64 = 0
-    /// Dead letters that a call was about to queue again.
+    /// The positions of the dead letters that the test was about to retry, whose writes may thus get a second position.
     var mayBeRetried: Set<UInt64> = []
     private var drainedCount: UInt64 = 0
     /// The maximum number of entries that the drain in flight may remove; nil if there is no such drain.
@@ -59,7 +59,7 @@ struct RegionAccount: Sendable {
         }
     }
 
-    /// Records a refused call, whose writes must not appear unless an earlier attempt queued them.
+    /// Records that an append was refused, so its writes must not appear unless an earlier attempt queued them.
     mutating func refuse(_ sequences: Range<UInt64>) {
         for sequence in sequences where fates[Int(sequence)].position == 0 { fates[Int(sequence)].isIssued = false }
     }
@@ -187,7 +187,9 @@ struct RegionAccount: Sendable {
 
     // MARK: The store
 
-    /// Compares the store with the recorded steps, and decides whether the steps in flight happened.
+    /// Compares the region's stored contents with the recorded events, and adds a violation for each discrepancy.
+    ///
+    /// It also determines whether a drain that was interrupted by a crash took effect.
     mutating func compare(_ held: QueueContents, _ violations: inout ConservationViolations) {
         let queue = held.statistics
         if queue.headPosition <= settledThrough {
@@ -252,7 +254,7 @@ struct RegionAccount: Sendable {
         if next < queue.nextPosition { noteMissing(next..<queue.nextPosition, &violations) }
     }
 
-    /// Whether positions were damaged on purpose, apart from those that have left the queue.
+    /// Whether the range overlaps deliberate damage, and that damage covers all its positions that are still queued.
     func isDamaged(_ positions: ClosedRange<UInt64>) -> Bool {
         guard damaged.contains(where: { $0.overlaps(positions) }) else { return false }
         var next = max(positions.lowerBound, settledThrough + 1)
@@ -276,11 +278,11 @@ struct RegionAccount: Sendable {
         var dropped: UInt64 = 0
         var lost: UInt64 = 0
         var retried: UInt64 = 0
-        /// Positions of lost entries whose writes are unknown.
+        /// The number of lost entries that the oracle cannot match to any write that was appended.
         var unknown: UInt64 = 0
     }
 
-    /// Classifies the positions that are no longer queued, and reports those that disappeared without a record.
+    /// Counts the entries that have left the queue by their reason, and reports those that vanished without a record.
     private mutating func departed(_ held: QueueContents, _ violations: inout ConservationViolations) -> Departed {
         let queue = held.statistics
         var count = Departed()
@@ -315,7 +317,10 @@ struct RegionAccount: Sendable {
         return count
     }
 
-    /// Determines from the store's counter which entries before the cursor an interrupted drain removed, if any.
+    /// Marks the entries that an interrupted drain removed, if any, as drained.
+    ///
+    /// The increase in the store's `drained` counter gives their number. They are the last entries before the head of
+    /// the queue that are not already known to be lost, dead letters or drained.
     private mutating func resolveDrain(_ queue: QueueStatistics, _ gone: Set<UInt64>) {
         guard let most = drainMax else { return }
         drainMax = nil
@@ -339,7 +344,8 @@ struct RegionAccount: Sendable {
                     "its append had returned, and the queue ends at position \(held.statistics.nextPosition - 1)"
                 }
             } else if fate.position == 0 {
-                // It may be one of the entries that were dropped before the test saw them.
+                // The write's position is unknown, so it may be one of the lost entries that match no write. Each such
+                // entry can account for one write.
                 if homeless > 0 {
                     homeless -= 1
                 } else {

@@ -1,8 +1,8 @@
 package import Holdfast
 
-/// A step that a process began or finished, which is recorded in a file so that it survives a crash.
+/// The start or the result of an operation on a store, which is recorded in a file so that it survives a crash.
 package enum CrashEvent: Sendable, Hashable {
-    /// Entries at consecutive positions whose sequences are consecutive too, with the bytes that were issued.
+    /// A range of received entries with consecutive positions and sequence numbers, which match the issued writes.
     package struct Run: Sendable, Hashable {
         package var position: UInt64
         package var sequence: UInt64
@@ -27,17 +27,20 @@ package enum CrashEvent: Sendable, Hashable {
     case drainEnded(RegionID)
     case retrying(RegionID, positions: [UInt64])
     case damaging(RegionID, ClosedRange<UInt64>)
-    /// A controller call is about to start; it must either produce the state `after` and the events `words`, or change
-    /// nothing.
+    /// A controller call is about to start in the state `before`.
+    ///
+    /// It must either change nothing, or produce the state `after` and the failover events that are encoded in `words`.
     case controlling(before: ControllerPromise, after: ControllerPromise, words: [String])
-    /// The call has returned.
+    /// The controller call has returned, with this resulting state and the failover events encoded in `words`.
     case controlled(ControllerPromise, words: [String])
 
     static func appended(_ call: UInt64, _ receipt: AppendReceipt) -> Self {
         .answered(call: call, region: receipt.region, first: receipt.first, duplicates: receipt.duplicates)
     }
 
-    /// Compares received entries with the issued writes.
+    /// Converts received entries into events, by comparing each entry with the write that `source` generates for it.
+    ///
+    /// Consecutive entries that match share one event. Each entry that differs gets a `foreign` event.
     package static func deliveries(
         _ entries: some Collection<QueueEntry>,
         from region: RegionID,

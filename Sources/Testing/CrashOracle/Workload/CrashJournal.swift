@@ -3,11 +3,11 @@ package import Holdfast
 private import Platform
 private import ReplayStore
 
-/// An append-only file that records the steps of processes that are going to be killed.
+/// An append-only file of `CrashEvent` records, which shows how far a process had got when it was killed.
 ///
-/// Steps are written without buffering, so they survive SIGKILL. Each step is a line that ends with a dot, and is
-/// written with a single system call. A line without the dot is a torn write, and is ignored: the process died before
-/// it could go any further.
+/// Events are written without buffering, so they survive SIGKILL. Each event is a line that ends with a dot, and is
+/// written with a single system call. A line without the dot is a torn write, and is ignored, because the process died
+/// before it could do anything else.
 package final class CrashJournal: Sendable {
     private let file: File
 
@@ -21,14 +21,16 @@ package final class CrashJournal: Sendable {
         }
     }
 
-    /// Appends steps; on return they survive a crash of the process, but not of the machine.
+    /// Appends events to the file without a sync, so they survive a crash of the process, but not of the machine.
     package func note(_ events: [CrashEvent]) throws(HoldfastError) {
         guard !events.isEmpty else { return }
         let text = events.map { $0.line + " .\n" }.joined()
         try system { () throws(SystemError) in try file.write(Array(text.utf8)) }
     }
 
-    /// The steps from byte `start` on, and the offset after the last complete line; no steps if there is no file.
+    /// Returns the events from byte offset `start` on, and the offset after the last complete line.
+    ///
+    /// A missing file has no events.
     package static func read(_ path: String, from start: Int64 = 0) throws(HoldfastError) -> ([CrashEvent], end: Int64)
     {
         guard FileSystem.exists(path) else { return ([], start) }

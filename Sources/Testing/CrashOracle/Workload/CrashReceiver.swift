@@ -3,7 +3,7 @@ internal import Platform
 
 /// A receiver that accepts every second entry and refuses the others.
 final class CrashReceiver: Sendable {
-    /// The recorded events, for an oracle.
+    /// The deliveries that this receiver has accepted, which the worker passes to its oracle after the replay.
     let events = Lock<[CrashEvent]>([])
     let service = Lock<ReplayService?>(nil)
     private let region: RegionID
@@ -27,7 +27,8 @@ final class CrashReceiver: Sendable {
             return left
         }
         if left <= 0 { service.withLock { $0 }?.shutDown() }
-        // Never refuse the batch that triggers the shutdown, so that it is either received or stays queued.
+        // Refuse a batch if an odd number of batches remains. None remains at the batch that triggers the shutdown, so
+        // that batch is never refused: it is either received or stays queued.
         guard left.isMultiple(of: 2) else { throw Refused() }
         let received = CrashEvent.deliveries(batch.entries, from: region, source, isDrain: false)
         try journal.note(received)

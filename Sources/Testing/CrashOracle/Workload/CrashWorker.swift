@@ -11,7 +11,7 @@ struct CrashWorker {
         /// The operations to choose from at random; frequent ones are in the list more than once.
         static let share: [Operation] =
             allCases + [.append, .append, .append, .append, .deliver, .deliver, .deliver, .transition]
-        /// The same for a workload that changes only the controller's own state.
+        /// The operations to choose from at random if the workload has `CrashWorkload.isControl` set.
         static let controlShare: [Operation] = [
             .transition, .transition, .transition, .transition, .configure, .configure, .reject,
         ]
@@ -37,7 +37,7 @@ struct CrashWorker {
 
     // MARK: Running the workload
 
-    /// Resets the limits and retries the appends that the previous process left behind.
+    /// Removes any queue limits that the previous process left set, and retries its unfinished appends.
     mutating func begin() async throws {
         for queue in try await controller.statistics() where queue.limits != .unlimited {
             try await control(.limit(queue.region, .unlimited))
@@ -93,7 +93,7 @@ struct CrashWorker {
         }
     }
 
-    /// Appends writes one after the other, so that the store merges their blocks.
+    /// Appends 8 to 30 writes, each in a separate call, so that the store has small blocks to merge.
     private mutating func appendSingles(to region: RegionID) async throws {
         for _ in 0..<Int.random(in: 8...30, using: &random) {
             try await append(try issue(1, to: [region]), isFirst: true)
@@ -127,7 +127,8 @@ struct CrashWorker {
         var left = batches
         for try await batch in controller.batches(for: region, entriesMax: most) {
             try note(CrashEvent.deliveries(batch.entries, from: region, oracle.source, isDrain: false))
-            // Do not acknowledge the batch: it stays in flight.
+            // One time in six, stop without acknowledging the batch, so that its entries stay queued although they were
+            // received.
             if !leavesNone, Int.random(in: 0..<6, using: &random) == 0 { return }
             try await batch.acknowledge()
             try note([.acknowledged(region, through: batch.through)])
@@ -170,7 +171,7 @@ struct CrashWorker {
 
     // MARK: Dead letters
 
-    /// Runs the replay service with a receiver that refuses every second entry.
+    /// Creates dead letters by running the replay service with a receiver that refuses every second entry.
     private mutating func park(_ region: RegionID) async throws {
         if try await entries(of: region) < 8 { try await append(try issue(8, to: [region]), isFirst: true) }
         var settings = ReplaySettings(batchEntriesMax: 1, backoffBaseMilliseconds: 1, backoffMaxMilliseconds: 1)
@@ -178,8 +179,8 @@ struct CrashWorker {
         settings.exhaustion = .park
         try await controller.setReplaySettings(settings, for: region)
         try await control(.resume(region))
-        // A delivery counts as a heartbeat, and would change the state of a failed region without a journal entry. Send
-        // a recorded heartbeat first.
+        // A delivery counts as a heartbeat, so it would change the state of a failed region without a record in the
+        // crash journal. To prevent that, first send a heartbeat that is recorded.
         try await control(.heartbeat(region))
         let receiver = CrashReceiver(region, journal, oracle.source, sends: 6)
         let service = ReplayService(controller, sinks: [region: { batch in try await receiver.receive(batch) }])
@@ -209,7 +210,7 @@ struct CrashWorker {
 
     // MARK: Failover
 
-    /// Makes a call that changes the controller's own state, and records the predicted state before it.
+    /// Makes a controller call, and journals its predicted result beforehand and its actual result afterwards.
     private mutating func control(_ call: ControllerCall) async throws {
         let (before, after, words) = try await call.forecast(controller)
         try note([.controlling(before: before, after: after, words: words)])
@@ -239,7 +240,9 @@ struct CrashWorker {
         try await control(.resume(region))
     }
 
-    /// Adds a region with a write that the oracle did not issue, or removes that region and its queue.
+    /// Adds the spare region and queues one write for it, or removes that region and its queue if it exists.
+    ///
+    /// The oracle does not track the spare region.
     private mutating func configure() async throws {
         var wanted = controller.configuration
         if wanted.regions.contains(CrashWorkload.spare) {

@@ -2,28 +2,30 @@ package import Holdfast
 
 /// A random workload with all operations of a store, for a process that will be killed.
 ///
-/// The journal records each step: an operation before it begins, and its result before the next operation.
+/// The `CrashJournal` records each operation before it begins, and its result before the next operation begins.
 package struct CrashWorkload: Sendable {
-    /// The regions whose writes are followed; the first one is the local one.
+    /// The regions whose queues the oracle tracks; the controller runs in the first one.
     package static let regions: [RegionID] = ["us", "eu", "ap"]
     /// A region that the workload adds and removes.
     static let spare: RegionID = "spare"
-    /// The most entries in a batch.
+    /// The maximum number of entries in a delivered batch.
     package static let windowEntries = 64
 
-    /// Longer than any run, because the oracle cannot predict when a region would be suspected.
+    /// A heartbeat timeout of one day, so that no region becomes suspect, which the oracle could not predict.
     private static let suspectAfterMilliseconds: Int64 = 86_400_000
 
     package var store: String
     package var journal: String
     package var seed: UInt64
-    /// The number of this process among those that run on the store, which varies the random operations.
+    /// The ordinal number of this process among those that run the workload on one store, one after another.
+    ///
+    /// It is mixed into the seed, so that each process performs different operations.
     package var life: UInt64
     /// The maximum number of operations for this process.
     package var operations: Int
-    /// Whether it delivers all queued entries at the end.
+    /// Whether the process delivers all queued entries after its last operation.
     package var empties: Bool
-    /// Whether it makes only calls that change the controller's own state.
+    /// Whether the process only performs operations that change roles, configuration, limits and pauses.
     package var isControl: Bool
 
     package init(
@@ -39,7 +41,7 @@ package struct CrashWorkload: Sendable {
         (self.operations, self.empties, self.isControl) = (operations, empties, isControl)
     }
 
-    /// The oracle of a new store.
+    /// Returns the oracle for a store on which the workload has not run yet.
     package static func oracle(seed: UInt64) -> ConservationOracle {
         ConservationOracle(seed: seed, regions: regions, windowEntries: windowEntries)
     }
@@ -87,7 +89,7 @@ package struct CrashWorkload: Sendable {
     }
 }
 
-/// Verifies the store that a process left, with the help of its journal.
+/// Verifies the store after a workload process has exited or been killed, against the events in the `CrashJournal`.
 package struct CrashVerifier: Sendable {
     package let store: String
     package let journal: String
@@ -104,8 +106,9 @@ package struct CrashVerifier: Sendable {
         oracle = CrashWorkload.oracle(seed: seed)
     }
 
-    /// The number of controller calls that were in flight when their process died: not applied (`old`), and applied
-    /// (`new`).
+    /// The numbers of controller calls that were interrupted by a crash, by their result.
+    ///
+    /// `old` counts those that left the stored state unchanged, and `new` counts those that took effect.
     package var settledCalls: (old: Int, new: Int) { controller.settled }
 
     /// Verifies the store, and returns every violation so far.

@@ -8,9 +8,9 @@ public enum ConformanceRule: Int, Sendable, Hashable, CaseIterable {
     case repetition
     /// A command is executed once, however often it is proposed.
     case retries
-    /// The state depends only on the log.
+    /// A state machine's state depends only on the entries of the log, and not on batching, restarts or a local clock.
     case effects
-    /// A refusal is an outcome, and an invalid command stops the replica.
+    /// A refused command is an ordinary outcome, whereas a malformed command stops the replica.
     case refusals
     /// A snapshot replaces an older state, but never a newer one.
     case snapshots
@@ -28,7 +28,7 @@ public enum ConformanceRule: Int, Sendable, Hashable, CaseIterable {
     case versions
     /// A member detects that its log has been replaced.
     case identity
-    /// A restarted member keeps its durable state, and receives the entries that it has lost again.
+    /// A restarted member keeps its durable state, and the log redelivers the entries that the member had not synced.
     case restarts
     /// Calls complete, and are executed once, while the engine changes its leader.
     case outages
@@ -45,9 +45,9 @@ public struct ConformanceFailure: Error, Sendable, Hashable, CustomStringConvert
 
 /// One case of a conformance suite.
 public struct ConformanceCase: Sendable, CustomStringConvertible {
-    /// The number of the rule that the case checks.
+    /// The raw value of the `ConformanceRule` that the case checks, or the number of a rule of your own.
     public var line: Int
-    /// The property that the case checks.
+    /// A sentence that states the property that the case checks.
     public var name: String
     private let body: @Sendable () async throws -> Void
 
@@ -56,7 +56,7 @@ public struct ConformanceCase: Sendable, CustomStringConvertible {
         self.init(rule.rawValue, name, body)
     }
 
-    /// Creates a case for a rule of your own, which has no name.
+    /// Creates a case for a rule of your own, which is identified by the number `line`.
     public init(_ line: Int, _ name: String, _ body: @escaping @Sendable () async throws -> Void) {
         self.line = line
         self.name = name
@@ -66,7 +66,7 @@ public struct ConformanceCase: Sendable, CustomStringConvertible {
     /// The rule that the case checks, as the article "Plug into your Raft" lists it; nil for one of your own.
     public var rule: ConformanceRule? { ConformanceRule(rawValue: line) }
 
-    /// The rule and the property.
+    /// The name or number of the rule, followed by the name of the case.
     public var description: String { "\(rule.map { "\($0)" } ?? "\(line)"): \(name)" }
 
     /// Runs the case.

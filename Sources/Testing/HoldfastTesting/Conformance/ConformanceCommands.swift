@@ -3,7 +3,7 @@ internal import ReplayStore
 
 /// A command without its envelope, for a conformance suite.
 public struct ConformanceCommand: Sendable, Hashable {
-    /// The kind, at least ``CommandEnvelope/firstKind``.
+    /// The number that identifies the type of the command, which is at least ``CommandEnvelope/firstKind``.
     public var kind: UInt8
     /// The command's data, without the envelope.
     public var payload: [UInt8]
@@ -20,22 +20,24 @@ public struct ConformanceCommand: Sendable, Hashable {
 /// The suite treats the state machine as a counter, whose value changes by exactly one each time ``step`` is executed.
 /// That is how it detects a command that is executed twice or not at all.
 public protocol ConformanceCommands: Sendable {
-    /// The commands that the suite applies first, before any step.
+    /// The commands that initialise the state machine, which the suite applies before any others.
     var setUp: [ConformanceCommand] { get }
-    /// A command that changes the value by one each time that it is executed.
+    /// A command that changes the counter by one each time that it is executed.
     ///
-    /// At least 2,000 steps must be possible after the set-up.
+    /// It must be possible to execute this command at least 2,000 times after the set-up commands.
     var step: ConformanceCommand { get }
-    /// A command that changes nothing, and whose outcome contains the value.
+    /// A command that changes nothing, and whose outcome contains the current value of the counter.
     var look: ConformanceCommand { get }
     /// A command that the machine refuses in every state after the set-up.
     ///
-    /// The refusal is an outcome, and differs from the outcome of a step.
+    /// The machine must return the refusal as an outcome instead of throwing, and that outcome must differ from the
+    /// outcome of `step`.
     var refused: ConformanceCommand { get }
     /// A random command, which the machine may refuse.
     func any(_ random: inout SplitMix64) -> ConformanceCommand
-    /// A step whose payload has at least `bytes` bytes; nil if the machine has no such step.
+    /// Returns a command that changes the counter by one and has a payload of at least `bytes` bytes, or nil if the
+    /// machine has no such command.
     func large(_ bytes: Int) -> ConformanceCommand?
-    /// The value in an outcome of ``look``; nil for any other outcome.
+    /// Decodes the value of the counter from an outcome of ``look``; nil for any other outcome.
     func value(_ outcome: [UInt8]) -> Int?
 }

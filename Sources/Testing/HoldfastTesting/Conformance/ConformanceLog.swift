@@ -17,13 +17,13 @@ package struct ConformanceLog {
         for command in commands.setUp { add(command) }
     }
 
-    /// Creates a log with the set-up and some steps.
+    /// Creates a log that opens a session, and then has the set-up commands and `steps` copies of the `step` command.
     init(_ commands: some ConformanceCommands, steps: Int) {
         self.init(commands)
         for _ in 0..<steps { add(commands.step) }
     }
 
-    /// Returns the entries that were added since the last call, and discards older ones.
+    /// Returns the entries that were added since the previous `take()`, and retains only the newest 200 entries.
     package mutating func take() -> [LogEntry] {
         let new = Array(entries[taken...])
         // Keep some entries, so that `addRandom` can repeat them.
@@ -43,7 +43,7 @@ package struct ConformanceLog {
         return entry
     }
 
-    /// Opens a session.
+    /// Adds an entry that opens a new client session, and returns the ID of that session.
     mutating func open() -> SessionID {
         let nonce = nextNonce
         nextNonce += 1
@@ -54,7 +54,7 @@ package struct ConformanceLog {
         return SessionID(index: entry.index, nonce: nonce)
     }
 
-    /// Adds the next command of a session; without `session`, of the log's own session.
+    /// Adds a command with the next sequence number of `session`, which defaults to the session opened by `init`.
     @discardableResult
     mutating func add(
         _ command: ConformanceCommand,

@@ -2,7 +2,7 @@ internal import Holdfast
 internal import RaftApply
 internal import ReplayStore
 
-/// The workload of the engine suites, which appends writes to one region's queue through a real controller.
+/// The workload of the log and plug conformance suites, which appends writes to one queue through a real controller.
 enum ConformanceWrites {
     static let region: RegionID = "eu"
     static let cluster: [UInt8] = Array("conformance".utf8)
@@ -10,7 +10,7 @@ enum ConformanceWrites {
     /// The timeout of a test case, which is generous because the engine can be slow on a busy machine.
     static let secondsMax = 240
 
-    /// The options of a member, whose calls time out before the test case does.
+    /// Returns the options for a replica whose proposals time out after half of the test case's timeout, `secondsMax`.
     static func options(_ name: String, secondsMax: Int) -> ReplicaOptions {
         var options = ReplicaOptions(name: name)
         options.maintenanceMilliseconds = 50
@@ -20,7 +20,7 @@ enum ConformanceWrites {
     }
 
     static func open(_ path: String, cluster: [UInt8] = cluster) async throws -> FailoverStateMachine {
-        // Many cases can run at once, and the address space for their stores is limited.
+        // Limit each store's memory map to 1 GiB, because many cases can run at once and share one address space.
         let options = StoreOptions(acknowledgeReserveBytes: 64 << 10, mapSizeBytes: 1 << 30, logger: .silent)
         return try await FailoverStateMachine.open(at: path, cluster: cluster, options: options)
     }
@@ -35,7 +35,7 @@ enum ConformanceWrites {
         try await controller.configure(configuration)
     }
 
-    /// Appends one write for each number, each in a call of its own.
+    /// Appends one write for each of `numbers`, with that number as its key, using a separate `append` call for each.
     static func append(_ numbers: ClosedRange<Int>, to controller: ReplicatedController) async throws {
         for number in numbers {
             let write = OutstandingWrite(
@@ -49,7 +49,9 @@ enum ConformanceWrites {
         }
     }
 
-    /// Throws unless the queue has one write for each number, in any order.
+    /// Throws unless the queue has exactly one write for each of `numbers`, in any order.
+    ///
+    /// `who` names the replica in the failure message.
     static func check(_ controller: ReplicatedController, has numbers: ClosedRange<Int>, _ who: String) async throws {
         let entries = try await controller.head(of: region, entriesMax: .max, bytesMax: .max, .linearizable)
         let found = entries.compactMap { Int($0.write.keyText) }
@@ -70,7 +72,7 @@ enum ConformanceWrites {
     }
 }
 
-/// Runs the body of a case, and throws if it has not ended in time.
+/// Runs the body of a test case, and cancels it and throws if it has not finished after `seconds`.
 func within(_ seconds: Int, _ body: @escaping @Sendable () async throws -> Void) async throws {
     try await withThrowingTaskGroup(of: Void.self) { group in
         group.addTask { try await body() }

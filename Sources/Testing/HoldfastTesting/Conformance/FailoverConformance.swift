@@ -7,10 +7,11 @@ internal import ReplayStore
 
 /// The commands of ``FailoverStateMachine`` for the conformance suite.
 ///
-/// The value is the number of writes in one region's queue. A step removes one write.
+/// The counter that the suite observes is the number of writes in one region's queue. Each `step` command removes one
+/// write from that queue.
 public struct FailoverConformanceCommands: ConformanceCommands {
     private static let regions: [RegionID] = ["us", "eu", "ap"]
-    /// The region whose queue length is the value; random commands do not change it.
+    /// The region whose queue length is the counter that the suite observes; random commands do not change it.
     private static let counted: RegionID = "counted"
 
     /// Creates the commands.
@@ -43,7 +44,7 @@ public struct FailoverConformanceCommands: ConformanceCommands {
         return ReplicatedController.command(appending: writes, to: regions, ifEpoch, now, 1)
     }
 
-    /// Configures a deployment, and appends 2,500 writes for the steps to remove.
+    /// The commands that configure a deployment, and append 2,500 writes for the `step` commands to remove.
     public var setUp: [ConformanceCommand] {
         let configuration = FailoverConfiguration(
             local: "us",
@@ -56,23 +57,25 @@ public struct FailoverConformanceCommands: ConformanceCommands {
         ]
     }
 
-    /// Drains one write.
+    /// A command that drains one write, and so decreases the counter by one.
     public var step: ConformanceCommand { Self.command(.drain(Self.counted, max: 1)) }
 
-    /// Drains no write; the outcome contains the number of queued writes.
+    /// A command that drains no writes, and whose outcome contains the number of queued writes.
     public var look: ConformanceCommand { Self.command(.drain(Self.counted, max: 0)) }
 
-    /// Acknowledges a position that was never queued.
+    /// A command that is always refused, because it acknowledges a position that was never assigned.
     public var refused: ConformanceCommand {
         Self.command(.acknowledge(Self.counted, through: .max - 1, batch: nil, ifEpoch: nil))
     }
 
-    /// Appends one write of `bytes` bytes, which increases the value by one, whereas ``step`` decreases it.
+    /// Returns a command that appends one write with a value of `bytes` bytes.
+    ///
+    /// It increases the counter by one, whereas ``step`` decreases it.
     public func large(_ bytes: Int) -> ConformanceCommand? {
         Self.command(Self.append(Self.writes(1...1, bytes, incarnation: 9), to: [Self.counted]))
     }
 
-    /// The number of queued writes.
+    /// Decodes the number of remaining writes from the outcome of a drain; nil for any other outcome.
     public func value(_ outcome: [UInt8]) -> Int? {
         guard let row = try? RaftRows.Outcome(decoding: outcome.span),
             case .drained(let receipt)? = try? FailoverOutcome.decode(row)
@@ -80,7 +83,7 @@ public struct FailoverConformanceCommands: ConformanceCommands {
         return Int(receipt.remaining)
     }
 
-    /// A random command for the other queues.
+    /// Returns a random command, which never changes the queue that serves as the counter.
     public func any(_ random: inout SplitMix64) -> ConformanceCommand {
         let region = Self.regions[Int.random(in: 0..<Self.regions.count, using: &random)]
         let epoch: UInt64? = Int.random(in: 0..<4, using: &random) == 0 ? UInt64.random(in: 1...3, using: &random) : nil
@@ -143,7 +146,7 @@ public struct FailoverConformanceCommands: ConformanceCommands {
             return .remove(RemovalStep(intent, [position...position, (position + 3)...(position + 5)]))
         default:
             let first = UInt64.random(in: 1...200, using: &random)
-            // Sometimes use different writes with the same identities.
+            // Sometimes change the size of the values, so that a write reuses an identity with different content.
             let bytes = position % 8 == 0 ? 41 : 40
             let writes = writes(first...(first + UInt64.random(in: 0...12, using: &random)), bytes)
             let targets = Bool.random(using: &random) ? regions : [region]

@@ -32,7 +32,7 @@ public final class MemoryEngine: PluggedCluster {
 
     fileprivate struct Member: Sendable {
         let callbacks: Callbacks
-        /// The thread of the callbacks.
+        /// The serial queue on which committed entries are passed to the member's `apply` callback.
         let thread = DispatchQueue(label: "engine")
         /// The last index that was delivered to this member.
         var handed: UInt64 = 0
@@ -43,9 +43,9 @@ public final class MemoryEngine: PluggedCluster {
         var entries: [[UInt8]] = []
         var deletedThrough: UInt64 = 0
         var running: [Int: Member] = [:]
-        /// Every member that has ever started; a majority of them must run.
+        /// The members that have ever started, of which a majority must be running for the log to make progress.
         var known: Set<Int> = []
-        /// The last snapshot of each member, on its disk.
+        /// The index and the file of each member's latest snapshot, which survives a restart of the member.
         var snapshots: [Int: (index: UInt64, path: String)] = [:]
         var leader = 0
         var snapshotCount = 0
@@ -78,7 +78,8 @@ public final class MemoryEngine: PluggedCluster {
         let snapshot = state.withLock { state -> (index: UInt64, path: String)? in
             state.known.insert(member)
             if let own = state.snapshots[member] { return own }
-            // Its entries were deleted, so it gets the snapshot of another member.
+            // The member has no snapshot of its own. If the log has been truncated, it cannot replay the log from the
+            // start, so it gets the newest snapshot of another member.
             guard state.deletedThrough > 0 else { return nil }
             state.snapshots[member] = state.snapshots.values.max { $0.index < $1.index }
             return state.snapshots[member]
@@ -155,7 +156,7 @@ public final class MemoryEngine: PluggedCluster {
         if !isKnown { throw Unanswered() }
     }
 
-    /// The outcome of a proposal is unknown.
+    /// The error for a proposal that may or may not have been added to the log.
     private struct Unanswered: Error {}
 
     /// Delivers the committed entries to each member on that member's thread.
@@ -207,7 +208,7 @@ extension MemoryEngine.State {
         entries.append([])
     }
 
-    /// The next entry for a member; nil if the member does not know of a later committed entry.
+    /// Returns the next entry to deliver to a member; nil if the member does not know of another committed entry.
     fileprivate func next(for member: Int) -> (index: UInt64, bytes: [UInt8])? {
         guard hasMajority, let handed = running[member]?.handed else { return nil }
         let committed = member == leader % 3 ? last : last - 1

@@ -3,7 +3,7 @@ internal import Platform
 internal import RaftApply
 internal import ReplayStore
 
-/// The members of a case: their plugs, and their directories.
+/// The three cluster members of one test case, each with its `RaftPlug` and the directory of its state machine.
 final class PluggedMembers: Sendable {
     let cluster: any PluggedCluster
     private let directory: TemporaryDirectory
@@ -46,7 +46,8 @@ final class PluggedMembers: Sendable {
         for plug in plugs.values { await plug.close() }
     }
 
-    /// Throws unless all members run, and have the same state with one write for each number.
+    /// Throws unless all three members are running, have equal digests, and have queued one write for each of
+    /// `numbers`.
     func check(has numbers: ClosedRange<Int>) async throws {
         let controllers = try (0..<3).map { try self[$0] }
         for (member, controller) in controllers.enumerated() {
@@ -59,7 +60,8 @@ final class PluggedMembers: Sendable {
 
     private func path(_ member: Int) -> String { directory.appending("m\(member)") }
 
-    /// Copies a running member's directory, which has the files that a crash would leave.
+    /// Copies a running member's directory to capture the files as a crash would leave them, and returns the copy's
+    /// path.
     func copyState(of member: Int) throws -> String {
         let copy = directory.appending("copy-of-\(member)")
         try FileManager.default.copyItem(atPath: path(member), toPath: copy)

@@ -39,7 +39,7 @@ public struct RaftPlugConformance: Sendable {
         (self.secondsMax, self.start) = (secondsMax, start)
     }
 
-    /// Every case.
+    /// All test cases of the suite.
     public var cases: [ConformanceCase] { running + restarting + snapshots }
 
     private func plugCase(

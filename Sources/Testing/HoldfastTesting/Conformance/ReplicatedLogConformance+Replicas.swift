@@ -44,7 +44,7 @@ extension ReplicatedLogConformance {
         ]
     }
 
-    /// A case with one running replica, whose deployment is configured.
+    /// Creates a test case whose `body` gets one running replica, on which the regions are already configured.
     private func memberCase(
         _ rule: ConformanceRule,
         _ name: String,
@@ -64,7 +64,7 @@ extension ReplicatedLogConformance {
     }
 }
 
-/// One replica on a connection of its own.
+/// A running replica for a test case, with its own connection to the replicated log.
 private struct LogMember {
     let cluster: ReplicatedLogConformance.Cluster
     let log: any ReplicatedLog
@@ -90,11 +90,12 @@ private struct LogMember {
         let options = ConformanceWrites.options("r", secondsMax: secondsMax)
         let replica = Replica(machine, log, transport: transport, options: options)
         controller = ReplicatedController(replica)
-        // The error is also in `machine.failure`, and every call throws it.
+        // The error of `run()` can be ignored here: it is also in `machine.failure`, and every controller call throws
+        // it.
         running = Task { try? await replica.run() }
     }
 
-    /// Stops the replica, and starts it again over a new connection; `empty`: with a new directory.
+    /// Stops the replica, and starts it again over a new connection, in a new, empty directory if `empty` is true.
     mutating func restart(empty: Bool = false) async throws {
         await stop()
         self = try await Self(cluster, directory, secondsMax, number: empty ? number + 1 : number)

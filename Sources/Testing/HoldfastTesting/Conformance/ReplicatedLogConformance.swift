@@ -49,7 +49,7 @@ public struct ReplicatedLogConformance: Sendable {
         fresh: @escaping @Sendable () async throws -> @Sendable () async throws -> any ReplicatedLog
     ) { self.init { Cluster(connect: try await fresh()) } }
 
-    /// Every case.
+    /// All test cases of the suite.
     public var cases: [ConformanceCase] { proposing + following + trimming + members + leading + replicas }
 
     // MARK: Logs
@@ -72,7 +72,7 @@ public struct ReplicatedLogConformance: Sendable {
         }
     }
 
-    /// A case with `count` connections to a new log, which are closed at its end.
+    /// Creates a test case whose `body` gets `count` connections to a new log, which are closed when the case ends.
     func logCase(
         _ rule: ConformanceRule,
         _ name: String,
@@ -108,7 +108,7 @@ public struct ReplicatedLogConformance: Sendable {
         return indices
     }
 
-    /// The entries after `index`, up to the one at `last`, without repeated ones.
+    /// Reads the entries after `index` until the index `last` has been reached, and omits redelivered entries.
     func entries(_ log: any ReplicatedLog, after index: UInt64 = 0, through last: UInt64) async throws
         -> [LogEntry]
     {
@@ -264,7 +264,7 @@ public struct ReplicatedLogConformance: Sendable {
                 _ = try await task.value
                 let waiting = Task { for try await _ in log.entries(after: last) {} }
                 waiting.cancel()
-                // The wait ends normally, or with the error of a cancelled task.
+                // Only check that the cancelled task ends. It may either return or throw.
                 _ = await waiting.result
             },
         ]

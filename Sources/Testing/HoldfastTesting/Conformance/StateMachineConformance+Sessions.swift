@@ -61,7 +61,8 @@ extension StateMachineConformance {
                 let session = log.open()
                 let opened = log.last
                 try await apply([opened, log.add(commands.step, session, 1)], to: machine)
-                // The repeated command must not reset the session, which would forget what it has executed.
+                // Repeat the command that opened the session. It must not reset the session, because the machine would
+                // then forget which of the session's commands it has executed.
                 let again = log.add(try CommandEnvelope(decoding: opened.command))
                 try await apply([again, log.add(commands.step, session, 1)], to: machine)
                 try demand(abs(try await value(of: machine, &log) - before), is: 1, "steps that were executed")
@@ -132,8 +133,8 @@ extension StateMachineConformance {
                 let opened = entries[0]
                 entries.append(log.add(commands.step, first, 1))
                 entries.append(log.add(commands.step, second, 1))
-                // The log's own session is the most recently used of the three; the last new sessions replace the other
-                // two.
+                // Open sessions up to the limit, then use the log's own session, so that `first` is the least recently
+                // used. Opening one more session then evicts `first`.
                 for _ in 0..<(ReplicationLimits.sessionsMax - 3) {
                     _ = log.open()
                     entries.append(log.last)
@@ -170,7 +171,8 @@ extension StateMachineConformance {
             machineCase(.refusals, "a refusal is stored as the outcome of its command") { machine, log in
                 let session = log.session
                 let first = try executed(try await machine.apply([log.add(commands.refused, session, 50)]))
-                // A repeated identity gets the first outcome again, whatever the command contains.
+                // A proposal that reuses a session and sequence number gets the stored outcome, even if its command is
+                // different.
                 let again = try executed(try await machine.apply([log.add(commands.step, session, 50)]))
                 try demand(again, is: first, "the outcome")
             },
@@ -192,7 +194,10 @@ extension StateMachineConformance {
         ]
     }
 
-    /// Applies steps around an entry that cannot be applied, and expects only the steps before it to take effect.
+    /// Applies a batch with an invalid entry in the middle, and expects the machine to stop before that entry.
+    ///
+    /// The entry consists of the bytes `command`. If that is nil, it is a well-formed envelope with `kind` and
+    /// `version`.
     private func stops(
         at command: [UInt8]?,
         kind: UInt8 = 0,
@@ -217,8 +222,8 @@ extension StateMachineConformance {
         for round in 0..<2 {
             let machine = try await opening(path)
             let code = try await code { _ = try await machine.apply(before + [bad, after]) }
-            // A machine may mark its state as unusable. Then it starts empty in the second round, and meets the bad
-            // entry again.
+            // After the failure, a machine may mark its state as unusable. If so, it is empty when it is reopened in
+            // the second round, and fails at the bad entry again.
             let found = try await machine.digest()
             await machine.close()
             try demand(code != nil, "round \(round): the machine did not stop")

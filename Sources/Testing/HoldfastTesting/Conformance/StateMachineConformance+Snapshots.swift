@@ -179,7 +179,7 @@ extension StateMachineConformance {
         ]
     }
 
-    /// Writes a snapshot of the state after some entries, and calls `body` with it.
+    /// Applies `entries` to a new machine, writes a snapshot of it, and passes the file and its manifest to `body`.
     private func withSnapshot(
         of entries: [LogEntry],
         _ body: (_ path: String, _ manifest: SnapshotManifest) async throws -> Void
@@ -190,7 +190,7 @@ extension StateMachineConformance {
         }
     }
 
-    /// Calls `body` with a new machine that has installed a snapshot of the state after some entries.
+    /// Calls `body` with a new machine that has installed a snapshot of the state that results from `entries`.
     private func withInstalledSnapshot(
         of entries: [LogEntry],
         _ body: (Machine, SnapshotManifest) async throws -> Void
@@ -203,7 +203,7 @@ extension StateMachineConformance {
         }
     }
 
-    /// Changes a snapshot with `change`, and expects a machine to refuse it and to keep working.
+    /// Corrupts a snapshot's file or manifest with `change`, and expects a machine to refuse it and to keep working.
     private func refuses(_ change: (_ path: String, _ manifest: inout SnapshotManifest) throws -> Void) async throws {
         var log = mixed(38)
         let before = log.entries

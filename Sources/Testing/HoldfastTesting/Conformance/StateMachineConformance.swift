@@ -24,7 +24,7 @@ public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Con
         opening = open
     }
 
-    /// Every case.
+    /// All test cases of the suite.
     public var cases: [ConformanceCase] {
         order + redelivery + sessions + sessionBounds + determinism + outcomes + snapshots + wrongSnapshots + parts
             + digests
@@ -32,7 +32,8 @@ public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Con
 
     // MARK: Machines
 
-    /// A case with a machine that has applied the set-up and `steps` steps.
+    /// Creates a test case whose state machine has applied the set-up commands and `steps` copies of the `step`
+    /// command.
     func machineCase(
         _ rule: ConformanceRule,
         _ name: String,
@@ -42,7 +43,9 @@ public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Con
         ConformanceCase(rule, name) { try await withLog(steps: steps, body) }
     }
 
-    /// Runs `body` with a machine that has applied the set-up and `steps` steps, and closes it.
+    /// Runs `body` with a new state machine and the log that it has applied, and closes the machine afterwards.
+    ///
+    /// The log has the set-up commands and `steps` copies of the `step` command.
     func withLog(steps: Int = 0, _ body: (Machine, inout ConformanceLog) async throws -> Void) async throws {
         var log = ConformanceLog(commands, steps: steps)
         try await withMachine(after: log.entries) { (machine, _) in try await body(machine, &log) }
@@ -103,7 +106,7 @@ public struct StateMachineConformance<Machine: OnDiskStateMachine, Commands: Con
         return results
     }
 
-    /// The machine's value, read by a command that becomes the next entry of the log.
+    /// Reads the counter that the suite observes, by adding a `look` command to `log` and applying it to `machine`.
     func value(of machine: Machine, _ log: inout ConformanceLog) async throws -> Int {
         let result = try await machine.apply([log.add(commands.look)])
         guard case .executed(let outcome)? = result.first?.outcome, let value = commands.value(outcome) else {

@@ -3,8 +3,8 @@
 /// It is a doubly linked list. An operation can be removed from it, and put back, in constant time (Wing and Gong 1993;
 /// Lowe 2017).
 ///
-/// Operation `i` has the places `2i + 1` for its invocation and `2i + 2` for its return. Place 0 is both ends of the
-/// list.
+/// Each event is identified by an array index, called its place. Operation `i` has the place `2i + 1` for its
+/// invocation and `2i + 2` for its return. Place 0 is the sentinel that marks both ends of the list.
 struct EventList {
     private var next: [Int]
     private var previous: [Int]
@@ -37,26 +37,26 @@ struct EventList {
         previous[0] = last
     }
 
-    /// The first place; 0 when the list is empty.
+    /// The index of the earliest event in the list; 0 if the list is empty.
     var first: Int { next[0] }
 
-    /// The place after another one; 0 after the last.
+    /// Returns the index of the event that follows the one at index `place`; 0 after the last event.
     func after(_ place: Int) -> Int { next[place] }
 
-    /// The place of an operation's invocation.
+    /// Returns the index of the event for an operation's invocation.
     static func call(of operation: Int) -> Int { 2 * operation + 1 }
 
-    /// The operation whose invocation is at a place; nil if the place is a return, or the end of the list.
+    /// Returns the operation whose invocation has the event index `place`; nil for a return or the end of the list.
     static func invocation(at place: Int) -> Int? { place % 2 == 1 ? place / 2 : nil }
 
-    /// Removes an operation.
+    /// Unlinks an operation's invocation and return from the list.
     mutating func lift(_ operation: Int) {
         let call = Self.call(of: operation)
         unlink(call)
         if returns[operation] { unlink(call + 1) }
     }
 
-    /// Puts back the operation that was removed last.
+    /// Links an operation's events back into the list; it must be the operation that was removed most recently.
     mutating func putBack(_ operation: Int) {
         let call = Self.call(of: operation)
         if returns[operation] { link(call + 1) }

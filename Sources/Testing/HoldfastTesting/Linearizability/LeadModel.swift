@@ -12,7 +12,7 @@ public import ReplayStore
 /// An automatic failover also changes the primary. Either add it to the history as an operation with an unknown
 /// outcome, or switch automatic failover off.
 public struct LeadModel: SequentialModel {
-    /// The calls that the model knows.
+    /// The controller calls that change or read the acting primary.
     public enum Call: Hashable, Sendable {
         /// `demoteAndPromote`: a failover away from a region, only in epoch `ifEpoch` unless that is nil.
         case promote(awayFrom: RegionID, ifEpoch: UInt64?)
@@ -22,7 +22,7 @@ public struct LeadModel: SequentialModel {
         case read
     }
 
-    /// The possible responses.
+    /// The responses that a controller can give to these calls.
     public enum Outcome: Hashable, Sendable {
         /// The acting primary changed: the new epoch, and its acting primary.
         case changed(epoch: UInt64, primary: RegionID)
@@ -30,13 +30,13 @@ public struct LeadModel: SequentialModel {
         case lead(epoch: UInt64, primary: RegionID)
         /// Nothing changed, because the current epoch, which is the associated value, is not the expected one.
         case staleEpoch(UInt64)
-        /// Nothing changed, for another reason.
+        /// The call was refused with this error code, for a reason other than a stale epoch, and nothing changed.
         case refused(HoldfastError.Code)
     }
 
     /// The epoch, and the regions that could be its primary.
     public struct State: Hashable, Sendable {
-        /// The epoch.
+        /// The current epoch, which increases by one with each change of the acting primary.
         public internal(set) var epoch: UInt64
         /// One bit for each region that could be the primary; a single bit unless an outcome is unknown.
         var candidates: UInt64
@@ -65,12 +65,13 @@ public struct LeadModel: SequentialModel {
     /// The same partition for every call, because a deployment has one acting primary.
     public func partition(of call: Call) -> String { "lead" }
 
-    /// The state after a call; nil if no controller could give that outcome.
+    /// Returns the state after `call`; nil if a correct controller in `state` could not respond with `outcome`.
     public func step(_ state: State, _ call: Call, _ outcome: Outcome?) -> State? {
         switch call {
         case .promote(_, let expected?) where expected != state.epoch,
             .switchover(_, let expected?) where expected != state.epoch:
-            // A stale call must be refused as stale, and no other call may be.
+            // A call that expects another epoch than the current one must be refused with `staleEpoch`, and change
+            // nothing.
             outcome == nil || outcome == .staleEpoch(state.epoch) ? state : nil
         case .promote(let failed, _): promote(failed, state, outcome)
         case .switchover(let target, _): switchover(target, state, outcome)
@@ -82,7 +83,8 @@ public struct LeadModel: SequentialModel {
         let old = bit(of: failed)
         switch outcome {
         case nil:
-            // Assume that the call succeeded: a refused call would have changed nothing.
+            // The outcome is unknown. Assume that the failover succeeded if it could have, because the search
+            // separately covers the case in which it had no effect.
             guard state.candidates & old != 0 else { return state }
             return lead(state.epoch + 1, all & ~old)
         case .changed(state.epoch + 1, let promoted):
@@ -129,7 +131,7 @@ public struct LeadModel: SequentialModel {
 
     private func bit(of region: RegionID) -> UInt64 { Self.bit(of: region, in: regions) }
 
-    /// The bit of a region; 0 for one that is not in the deployment.
+    /// Returns the mask with the region's bit in `State.candidates`; 0 if the region is not in the deployment.
     private static func bit(of region: RegionID, in regions: [RegionID]) -> UInt64 {
         regions.firstIndex(of: region).map { 1 << UInt64($0) } ?? 0
     }
@@ -142,10 +144,10 @@ public struct LeadModel: SequentialModel {
 }
 
 extension LeadModel.Outcome {
-    /// Creates the outcome of a successful change.
+    /// Creates the outcome of a successful failover or switchover.
     public init(_ promotion: Promotion) { self = .changed(epoch: promotion.epoch, primary: promotion.promoted) }
 
-    /// Creates the outcome of a read, from a controller's machine.
+    /// Creates the outcome of a read, from the epoch and the acting primary of a controller's state machine.
     public init(_ machine: FailoverMachine) { self = .lead(epoch: machine.epoch, primary: machine.actingPrimary) }
 
     /// Creates the outcome of a refusal; nil if the error says nothing about the acting primary.

@@ -26,7 +26,7 @@
 /// non-linearizable history with a hundred unknown outcomes often remains undecided, because the search would have to
 /// try every subset of them. Avoid unknown outcomes in long histories, and do not treat `undecided` as a success.
 public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
-    /// The model of the object.
+    /// The sequential specification against which histories are checked.
     public let model: Model
     /// The maximum number of search steps for each partition.
     public let stepsMax: Int
@@ -76,7 +76,7 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
         return report
     }
 
-    /// Describes the longest order that is possible, and the operations that cannot follow it.
+    /// Describes a violation by the longest valid order of operations that was found, and those that cannot follow it.
     private func violation(
         in partition: String,
         _ history: [Operation<Model.Call, Model.Outcome>],
@@ -105,7 +105,7 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
 
 /// The result of a ``LinearizabilityChecker`` for one history.
 public struct LinearizabilityReport: Sendable, Hashable {
-    /// The verdict.
+    /// Whether the history is linearizable, is not, or could not be decided within the step limit.
     public var verdict = LinearizabilityVerdict.linearizable
     /// How many partitions the history has.
     public var partitions: Int
@@ -136,11 +136,11 @@ public enum LinearizabilityVerdict: Sendable, Hashable, CustomStringConvertible 
 public struct LinearizabilityViolation: Sendable, Hashable, CustomStringConvertible {
     /// The name of the partition.
     public var partition: String
-    /// The number of its operations.
+    /// The number of operations in the partition.
     public var operations: Int
     /// The longest linearizable prefix that was found, as indices into the history.
     ///
-    /// Only operations that must have taken effect count towards its length.
+    /// When the search compares the lengths of prefixes, it counts only operations with a known outcome.
     public var prefix: [Int]
     /// The operations that were candidates to follow the prefix but cannot, as indices into the history.
     public var blocking: [Int]

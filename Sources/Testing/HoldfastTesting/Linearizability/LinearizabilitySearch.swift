@@ -18,7 +18,10 @@ struct LinearizabilitySearch<Model: SequentialModel> {
 
     enum Ending: Equatable {
         case found
-        /// No linearization was found; if `isCut` is true, the round's limit pruned branches that may contain one.
+        /// No linearization was found.
+        ///
+        /// If `isCut` is true, one may still exist, because the limit on consecutive operations of unknown outcome
+        /// pruned some branches.
         case none(isCut: Bool)
         case stepLimitReached
     }
@@ -40,7 +43,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
     private let model: Model
     private let operations: [Entry]
     private let stepsMax: Int
-    /// For each operation, the previous one with the same call and an unknown outcome, if there is one.
+    /// For each operation of unknown outcome, the index of the previous such operation with an equal call, if any.
     private let alike: [Int?]
     private let places: [Int]
     private let hasOptional: Bool
@@ -50,15 +53,17 @@ struct LinearizabilitySearch<Model: SequentialModel> {
     private var state: Model.State
     private var stack: [Frame] = []
     private var seen: [Configuration: Int] = [:]
-    /// The number of operations of unknown outcome since the last required one.
+    /// The number of consecutive operations of unknown outcome at the end of the current order.
+    ///
+    /// It stays 0 in a round that does not limit that number.
     private var run = 0
     private var required: Int
     private(set) var steps = 0
 
-    /// The longest order so far, counted in required operations.
+    /// The valid order with the most operations of known outcome that was found so far, and the state after it.
     private(set) var best: (order: [Int], state: Model.State)
     private var leastRequired: Int
-    /// The number of operations that ``best`` and the stack have in common at their start.
+    /// The length of the common prefix of ``best`` and the stack, which need not be copied when ``best`` is updated.
     private var shared = 0
 
     /// Creates a search; the operations must be in the order of their invocation.
@@ -95,7 +100,7 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         )
     }
 
-    /// Runs rounds of the search until the result is conclusive or the step limit is reached.
+    /// Repeats the search with a rising limit on consecutive operations of unknown outcome, until it is conclusive.
     ///
     /// - Returns: Whether there is a linearization; nil if the step limit was reached.
     mutating func search() -> Bool? {
@@ -110,23 +115,24 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         return false
     }
 
-    /// The kind of operation that the search tries to put next.
+    /// The kind of operation that the search currently tries to append to the order.
     private enum Phase {
-        /// Required operations that do not change the state: if one is possible, it can always go first.
+        /// Operations of known outcome that do not change the state; if the model allows one, it can always go first.
         case settling
-        /// Other required operations.
+        /// Operations of known outcome that change the state.
         case required
         /// Operations of unknown outcome.
         case optional
     }
 
-    /// Searches once, with at most `runMax` operations of unknown outcome between two required ones.
+    /// Runs one depth-first search, which allows at most `runMax` consecutive operations of unknown outcome.
     ///
-    /// The order is empty at the start, and also at the end unless the search finds one.
+    /// The stack must be empty on entry. It is empty again on return if the result is `none`.
     private mutating func round(_ runMax: Int) -> Ending {
         var isCut = false
         var phase = Phase.settling
-        /// The place of the first required operation that is possible and changes the state.
+        /// The event list index of the first allowed operation that changes the state, where the `required` phase
+        /// starts.
         var possible: Int?
         var place = list.first
         while required > 0 {
@@ -157,7 +163,8 @@ struct LinearizabilitySearch<Model: SequentialModel> {
                 phase = .optional
                 place = list.first
             case (.impossible, nil), (.deadEnd, _):
-                // An operation that was invoked after the first return cannot come next.
+                // Backtrack, because this is a dead end or the scan has reached the first return in the event list. An
+                // operation that was invoked after that return cannot come next.
                 guard let undone = goBack() else { return .none(isCut: isCut) }
                 phase = isOptional(undone) ? .optional : .required
                 place = list.after(EventList.call(of: undone))
@@ -168,15 +175,17 @@ struct LinearizabilitySearch<Model: SequentialModel> {
 
     private enum Step {
         case taken, impossible
-        /// The operation is possible, and the next phase tries it again.
+        /// The model allows the operation, but it changes the state, so it is deferred to the `required` phase.
         case later
-        /// The operation could always go first, but led to no order.
+        /// The operation does not change the state, so it could always go first, but it leads to no linearization.
         ///
-        /// So no other operation in its place can lead to one.
+        /// No other operation can then lead to one from this point either, so the search backtracks.
         case deadEnd
     }
 
     /// Appends an operation to the order, if the model allows it and it leads to an unvisited configuration.
+    ///
+    /// A configuration is a set of linearized operations together with the resulting state of the model.
     private mutating func take(_ operation: Int, _ phase: Phase, isLimited: Bool) -> Step {
         guard let after = ask(state, operation) else { return .impossible }
         let isKept = after == state
@@ -199,11 +208,14 @@ struct LinearizabilitySearch<Model: SequentialModel> {
         return .taken
     }
 
-    /// Whether the last operation, of unknown outcome, makes no difference to the operation that would follow it.
+    /// Whether the search can skip `operation` because the operation before it, of unknown outcome, makes no
+    /// difference.
     ///
-    /// Then this order need not be searched. A following operation of unknown outcome has the same effect without the
-    /// last one. A following required operation could come before the last one, and that order has been tried. ``seen``
-    /// finds the second case too, but not in a round with a limit, where the other order would count as a new run.
+    /// Let U be that operation, which is on top of the stack. If `operation` also has an unknown outcome, it is skipped
+    /// if it gives the same state without U. If it has a known outcome, it is skipped if running it before U gives the
+    /// same state, because that order has already been tried. The ``seen`` cache detects the second case too, but not
+    /// in a round that limits consecutive operations of unknown outcome, because the two orders then end with different
+    /// values of `run`.
     private mutating func isIdle(_ operation: Int, _ after: Model.State, isLimited: Bool) -> Bool {
         guard let last = stack.last, isOptional(last.operation), isOptional(operation) || isLimited else {
             return false

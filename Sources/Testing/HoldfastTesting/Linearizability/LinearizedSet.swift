@@ -1,14 +1,14 @@
 /// A bit set of the operations that the search has linearized, with a compact key for memoisation.
 ///
 /// Operations that returned are numbered in the order of their invocation, so the set consists of a long run of ones
-/// followed by a short mixed window, whose width depends on the number of clients. The key contains only that window.
-/// An operation that never returned would break the run of ones permanently, so the bits of such operations are stored
-/// separately, and are always part of the key.
+/// followed by a short window of mixed bits, whose width depends on the number of clients. The key contains only that
+/// window and its offset. An operation that never returned could leave a permanent zero in the run of ones, so the bits
+/// of such operations are stored separately, and are always part of the key.
 struct LinearizedSet {
-    /// First the operations that never returned, then those that did.
+    /// The bits, 64 per word: first `openWords` words for operations that never returned, then those for the rest.
     private var words: [UInt64]
     private let openWords: Int
-    /// The first word of returned operations in which a bit is not set.
+    /// The index of the first word that is not all ones, among the words for operations that returned.
     private var low: Int
     /// The index after the last word in which a bit is set.
     private var high: Int
@@ -20,10 +20,10 @@ struct LinearizedSet {
         high = openWords
     }
 
-    /// The bit of an operation that never returned, by its number among those.
+    /// Returns the bit index of an operation, given its number among the operations that never returned.
     func open(_ number: Int) -> Int { number }
 
-    /// The bit of an operation that returned, by its number among those.
+    /// Returns the bit index of an operation, given its number among the operations that returned.
     func closed(_ number: Int) -> Int { openWords * 64 + number }
 
     func contains(_ place: Int) -> Bool { words[place / 64] & Self.bit(place) != 0 }
@@ -44,7 +44,8 @@ struct LinearizedSet {
         while high > openWords, words[high - 1] == 0 { high -= 1 }
     }
 
-    /// The words that distinguish this set from every other one of the same partition.
+    /// A cache key that identifies this set, and omits the leading all-one and trailing all-zero words of returned
+    /// operations.
     var key: [UInt64] {
         var key: [UInt64] = []
         key.reserveCapacity(1 + openWords + max(0, high - low))

@@ -5,7 +5,7 @@
 public struct Operation<Call: Hashable & Sendable, Outcome: Hashable & Sendable>: Hashable, Sendable {
     /// The client's number, which is only for display; the search uses the times.
     public let client: Int
-    /// The call.
+    /// The request that the client made, with its arguments.
     public let call: Call
     /// The response; nil if it is unknown.
     public let outcome: Outcome?

@@ -18,9 +18,9 @@ public import ReplayStore
 public struct QueueModel: SequentialModel {
     /// The calls on a queue.
     public enum Call: Hashable, Sendable {
-        /// An append of writes, by their identities, in the order of the call.
+        /// An append of the writes with these identities, in this order, to one region's queue.
         ///
-        /// A call for several regions is one operation for each region.
+        /// Record an append to several regions as a separate operation for each region.
         case append([WriteIdentity], to: RegionID)
         /// An acknowledgement of everything up to a position.
         case acknowledge(RegionID, through: UInt64)
@@ -30,11 +30,12 @@ public struct QueueModel: SequentialModel {
         case read(RegionID)
     }
 
-    /// The possible responses.
+    /// The responses that a queue can give to these calls.
     public enum Outcome: Hashable, Sendable {
-        /// The first position, the number of queued writes, and the indices of the duplicates in the call.
+        /// The result of an append: the first position, the number of accepted writes, and the indices of duplicate
+        /// writes.
         case appended(first: UInt64, accepted: Int, duplicates: [Int])
-        /// The number of entries that left, and the number that are still queued.
+        /// The number of entries that an acknowledgement removed, and the number that are still queued.
         case acknowledged(UInt64, remaining: UInt64)
         /// The drained entries, and the number that are still queued.
         case drained([Entry], remaining: UInt64)
@@ -46,9 +47,9 @@ public struct QueueModel: SequentialModel {
 
     /// An entry that a drain returned.
     public struct Entry: Hashable, Sendable {
-        /// Its position.
+        /// The position that the entry had in the queue.
         public var position: UInt64
-        /// The identity of its write.
+        /// The identity of the entry's write.
         public var identity: WriteIdentity
 
         /// Creates an entry.
@@ -76,14 +77,14 @@ public struct QueueModel: SequentialModel {
     /// The state of a queue that never had an entry.
     public var initial: State { State(head: 1, next: 1, sequence: QueueSequences.root) }
 
-    /// The region of the queue.
+    /// Returns the region whose queue `call` operates on, since each queue is checked separately.
     public func partition(of call: Call) -> RegionID {
         switch call {
         case .append(_, let region), .acknowledge(let region, _), .drain(let region, _), .read(let region): region
         }
     }
 
-    /// The queue after a call; nil if no queue could give that outcome.
+    /// Returns the state after `call`; nil if a correct queue in `state` could not respond with `outcome`.
     public func step(_ state: State, _ call: Call, _ outcome: Outcome?) -> State? {
         switch call {
         case .append(let identities, _): append(identities, state, outcome)
@@ -95,7 +96,8 @@ public struct QueueModel: SequentialModel {
 
     private func append(_ identities: [WriteIdentity], _ state: State, _ outcome: Outcome?) -> State? {
         if let outcome {
-            // Check the cheap conditions first: of the calls in flight, only one has the next position.
+            // Check the cheap conditions before the tree lookup. They reject most concurrent appends, because their
+            // first position is not the queue's next position.
             guard case .appended(state.next, let accepted, let duplicates) = outcome,
                 accepted == identities.count - duplicates.count
             else { return nil }
@@ -134,7 +136,7 @@ public struct QueueModel: SequentialModel {
 
     private func answers(_ outcome: Outcome?, _ expected: Outcome) -> Bool { outcome == nil || outcome == expected }
 
-    /// The positions as text.
+    /// Describes a state by its head position, its next position and its number of entries.
     public func describe(_ state: State) -> String {
         "head position \(state.head), next position \(state.next), \(state.entries) entries"
     }
@@ -213,7 +215,7 @@ extension QueueModel.Outcome: CustomStringConvertible {
     }
 }
 
-/// A list of names as text; of many names, only the first and the last.
+/// Formats names as a list; more than four are abbreviated to their count, the noun `what`, and the first and last.
 private func shortened(_ names: [String], _ what: String) -> String {
     guard names.count > 4 else { return "[\(names.joined(separator: ", "))]" }
     return "\(names.count) \(what) [\(names[0]) ... \(names[names.count - 1])]"

@@ -1,7 +1,7 @@
 private import Platform
 internal import ReplayFormat
 
-/// A tree of all sequences of writes that a search has tried.
+/// A prefix tree of all the sequences of queued writes that a linearizability search has tried.
 ///
 /// Each node represents the sequence of writes on the path from the root. Equal sequences share one node, so a state of
 /// the model needs to store only the node's number.
@@ -16,23 +16,24 @@ final class QueueSequences: Sendable {
 
     fileprivate struct Tree: Sendable {
         var numbers: [WriteIdentity: Int] = [:]
-        /// The nodes at which each write was appended, by its number.
+        /// The tree nodes that hold each write, indexed by the number that `numbers` assigns to the write.
         var nodes: [[Int]] = []
         var children: [Edge: Int] = [:]
         var parent = [0]
         var far = [0]
         var depth = [0]
-        /// The write at a node; there is none at the root.
+        /// The number of the last write in each node's sequence, indexed by node; -1 for the root, which has no write.
         var write = [-1]
     }
 
-    /// The empty sequence.
+    /// The number of the root node, which represents the empty sequence.
     static let root = 0
     private let tree = Lock(Tree())
 
-    /// The sequence after an append, which skips writes that are already in the sequence or earlier in the call.
+    /// Appends writes to the sequence of `node`, skipping those that are already in it or occur earlier in
+    /// `identities`.
     ///
-    /// - Returns: The sequence, and the duplicates by their index in the call.
+    /// - Returns: The node of the resulting sequence, and the indices in `identities` of the skipped duplicates.
     func appending(_ identities: [WriteIdentity], to node: Int) -> (node: Int, duplicates: [Int]) {
         tree.withLock { tree in
             var end = node
@@ -49,9 +50,9 @@ final class QueueSequences: Sendable {
         }
     }
 
-    /// Whether a sequence has these writes from position `first` on.
+    /// Whether the sequence of `node` has the writes `identities` at consecutive positions, beginning at `first`.
     ///
-    /// `first` is at least 1, and the sequence is long enough for all of them.
+    /// `first` must be at least 1, and the sequence must be long enough to contain all these positions.
     func holds(_ identities: [WriteIdentity], at first: Int, in node: Int) -> Bool {
         guard !identities.isEmpty else { return true }
         return tree.withLock { tree in
@@ -83,7 +84,8 @@ extension QueueSequences.Tree {
         if let child = children[edge] { return child }
         let child = parent.count
         let near = far[node]
-        // Combine two jumps of the same length n into one of 2n + 1.
+        // If the parent's jump and the jump after it both span n levels, the child's jump skips both and spans 2n + 1.
+        // Otherwise it points to the parent.
         let isDouble = depth[node] - depth[near] == depth[near] - depth[far[near]]
         children[edge] = child
         parent.append(node)

@@ -3,27 +3,27 @@
 /// A model must be deterministic: the same state, call and outcome always give the same result. If the object has a
 /// choice, either the outcome must reveal it, or the state must represent all the possibilities.
 public protocol SequentialModel: Sendable {
-    /// Everything that later outcomes depend on.
+    /// The state of one partition of the object, which includes everything that determines the outcomes of later calls.
     ///
     /// The search copies, compares and hashes the state, so keep it small.
     associatedtype State: Hashable & Sendable
-    /// The calls on the object.
+    /// A call that a client can make on the object, with its arguments.
     associatedtype Call: Hashable & Sendable
-    /// The possible responses.
+    /// A response that the object can give to a call.
     associatedtype Outcome: Hashable & Sendable
-    /// The part of the object that a call concerns; calls on different parts do not depend on each other.
+    /// Identifies an independent part of the object, such as one queue; calls on different parts do not interact.
     associatedtype Partition: Hashable & Sendable
 
     /// The state of each partition before the first call.
     var initial: State { get }
 
-    /// The part of the object that a call concerns.
+    /// Returns the independent part of the object on which `call` operates.
     ///
     /// A history is linearizable if and only if each of its partitions is, so the checker searches each partition
     /// separately, which is far cheaper.
     func partition(of call: Call) -> Partition
 
-    /// The state after a call.
+    /// Applies a call to a state, and checks that the observed outcome is possible.
     ///
     /// - Parameters:
     ///   - state: The state before the call, which this model made.
@@ -38,6 +38,6 @@ public protocol SequentialModel: Sendable {
 }
 
 extension SequentialModel {
-    /// The state as Swift prints it.
+    /// Describes the state with Swift's default string interpolation.
     public func describe(_ state: State) -> String { "\(state)" }
 }

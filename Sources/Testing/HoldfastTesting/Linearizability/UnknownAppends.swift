@@ -19,7 +19,7 @@ public import ReplayFormat
 /// Appends are atomic. If only part of an append is found, or if its positions have gaps, it is given an impossible
 /// outcome, so that the search reports a violation.
 public struct UnknownAppends: Sendable {
-    /// The positions of all entries that are queued in the end or were ever delivered, for each region that was read.
+    /// For each region, the position of every write that was delivered or is still queued at the end of the history.
     public var found: [RegionID: [WriteIdentity: UInt64]]
 
     /// Creates a resolver from the entries that were observed.
@@ -80,8 +80,8 @@ public struct UnknownAppends: Sendable {
             if known.insert(identity).inserted, let position = positions[identity] {
                 given.append(position)
             } else {
-                // The call names the write twice, or the write was not found: then this outcome is impossible on
-                // purpose.
+                // Either the append contains this write twice, or the write was never observed. Reporting an unobserved
+                // write as a duplicate deliberately makes the outcome impossible, because the append was not atomic.
                 duplicates.append(index)
             }
         }
