@@ -1,13 +1,13 @@
 package import Bytes
 package import RegionFailover
 
-/// The header of a block, which precedes its frame.
+/// The header of a block, the stored unit of a queue; it precedes the frame, which holds the encoded entries.
 package struct BlockHeader: Sendable, Hashable {
-    /// Whether the frame is a zstd frame; otherwise it is the content itself.
+    /// Whether the frame is compressed with zstd; otherwise the encoded entries are stored as they are.
     package var isCompressed: Bool
     /// The number of the dictionary that the frame was compressed with; nil for none.
     package var dictionary: UInt32?
-    /// Which entries of the frame this queue does not have, because they were duplicates; nil if it has all.
+    /// For each entry of the frame, whether this queue skips it as a duplicate; nil if no entry is skipped.
     package var skipped: [Bool]?
     /// How many entries the frame has, including skipped ones.
     package var frameEntries: Int
@@ -18,15 +18,15 @@ package struct BlockHeader: Sendable, Hashable {
     package var chainBefore: Hash128
     /// When the first entry that is not skipped was appended.
     package var firstEnqueuedAt: Timestamp
-    /// The bytes of keys, values and clocks of the entries that are not skipped.
+    /// The total size of the keys, values and clocks of the entries that are not skipped, in bytes.
     package var rawBytes: UInt32
-    /// Bytes of the content before compression.
+    /// The size of the frame before compression, in bytes.
     package var contentLength: Int
     package var frameLength: Int
 
-    /// How many entries of the frame are in the queue.
+    /// The number of entries that the block adds to the queue, which excludes skipped duplicates.
     package var entries: Int { frameEntries - (skipped?.count(where: \.self) ?? 0) }
-    /// The position of the last entry in the queue.
+    /// The queue position of the block's last entry.
     package var lastPosition: UInt64 { firstPosition &+ UInt64(entries) &- 1 }
 
     /// The size of the header, in bytes.
@@ -106,8 +106,9 @@ extension BlockHeader {
 
     /// Verifies a block's checksum and its location (store, queue and position), and reads its header.
     ///
-    /// `firstPosition`: The position in the block's key; nil to accept the position in the header. Throws:
-    /// ``FormatError`` if the checksum does not match, or if the block belongs to another store, queue or position.
+    /// `firstPosition` is the position in the block's key, or nil to accept the position in the header.
+    ///
+    /// - Throws: ``FormatError`` if the checksum is wrong, or the block belongs to another store, queue or position.
     package init(
         verifying block: Span<UInt8>,
         store: StoreID,
@@ -134,12 +135,12 @@ extension BlockHeader {
         try self.init(unverified: body)
     }
 
-    /// The bytes of the entries according to the header of a damaged block; 0 if the header is invalid.
+    /// The payload size in bytes that the unverified header of a damaged block states; 0 if the header is invalid.
     package static func claimedRawBytes(_ block: Span<UInt8>) -> UInt64 {
         claimed(by: block).map { UInt64($0.rawBytes) } ?? 0
     }
 
-    /// Whether the header of an unverified block names this queue, and the position of this key.
+    /// Whether the unverified header of a block names `queue`, and a first position that matches the LMDB key `key`.
     package static func claims(_ block: Span<UInt8>, queue: UInt32, key: [UInt8]) -> Bool {
         claimed(by: block).map { $0.queue == queue && Key.number($0.firstPosition) == key } ?? false
     }

@@ -29,7 +29,7 @@ package struct ByteReader: ~Escapable {
         bytes[try take(1, field)]
     }
 
-    /// A byte that is 0 or 1.
+    /// Reads a Boolean from one byte; throws unless the byte is 0 or 1.
     package mutating func flag(_ field: StaticString) throws(FormatError) -> Bool {
         let value = try byte(field)
         guard value <= 1 else { throw FormatError("\(field) is \(value), neither 0 nor 1") }
@@ -74,7 +74,7 @@ package struct ByteReader: ~Escapable {
         }
     }
 
-    /// A count or a length, which must be at most `limit`.
+    /// Reads a count or a length as a varint; throws if it exceeds `limit`.
     package mutating func length(_ field: StaticString, limit: Int) throws(FormatError) -> Int {
         let value = try varint(field)
         guard value <= UInt64(limit) else { throw FormatError("\(field) is \(value), more than \(limit)") }

@@ -23,7 +23,7 @@ package struct Chain: Sendable {
 
     /// Adds the entries of a frame, in order.
     package mutating func add(_ entries: FrameEntries) {
-        // One buffer serves all entries in turn, because no entry is longer than the content.
+        // One buffer is reused to hash each entry; it is large enough because no entry is longer than the whole frame.
         digest = withTemporaryBytes(capacity: Canonical.sizeMax + entries.content.count, entries) {
             $1.areAlike ? digest(afterAlike: $1, &$0) : digest(after: $1, &$0)
         }
@@ -80,7 +80,7 @@ package struct Chain: Sendable {
         }
     }
 
-    /// The numbers of an entry in the form that is hashed.
+    /// The fixed-size fields of an entry, which are serialised in a canonical form for hashing.
     fileprivate struct Canonical {
         var incarnation: UInt64
         var sequence: UInt64
@@ -88,10 +88,11 @@ package struct Chain: Sendable {
         var kind: OutstandingWrite.Kind
         var timestamp: Timestamp?
 
-        /// The maximum number of bytes of the digest and the entry together, without clock, key and value.
+        /// An upper bound on the bytes hashed for one entry, including the previous digest but not clock, key and
+        /// value.
         static let sizeMax = 16 + 1 + RegionID.lengthMax + 46
 
-        /// Begins the hashed bytes of an entry with the digest before it.
+        /// Writes the start of an entry's hash input: the previous digest of the chain, then the entry's origin.
         static func begin(after digest: Hash128, _ origin: RegionID, into output: inout OutputSpan<UInt8>) {
             output.append(bigEndian: digest.high)
             output.append(bigEndian: digest.low)
@@ -103,7 +104,7 @@ package struct Chain: Sendable {
             output.append(copying: origin.rawValue.utf8.span)
         }
 
-        /// Adds the fields before the key.
+        /// Appends the part of the hash input between the origin and the key: the fixed-size fields, then `clock`.
         func put(_ clock: Span<UInt8>, into output: inout OutputSpan<UInt8>) {
             output.append(bigEndian: incarnation)
             output.append(bigEndian: sequence)
@@ -138,7 +139,7 @@ extension Chain.Canonical {
 }
 
 extension OutputSpan<UInt8> {
-    /// Begins the next entry with the bytes of the last one up to `end`.
+    /// Reuses the buffer for the next entry: keeps the origin, which ends at `end`, and overwrites the leading digest.
     @inline(__always)
     @_lifetime(self: copy self)
     fileprivate mutating func begin(after digest: Hash128, keeping end: Int) {

@@ -3,20 +3,20 @@ package import RegionFailover
 
 /// The rows of the table `controller`: the failover machine's snapshot.
 package enum ControllerRows {
-    /// The names of the `m` rows.
+    /// The names of the rows that belong to no single region; each key is the letter `m` followed by the name.
     package enum Name: String, CaseIterable, Sendable {
         case epoch, configuration, time, events, limits, leases, wal
     }
 
-    /// A number: the epoch, or the number that the next event gets.
+    /// Encodes a row that holds one number: the epoch, or the number that the next event gets.
     package static func number(_ value: UInt64) -> [UInt8] { Key.number(value) }
 
-    /// Reads a number.
+    /// Decodes a row that holds one number: the epoch, or the number that the next event gets.
     package static func number(decoding fields: Span<UInt8>) throws(FormatError) -> UInt64 {
         try Key.number(from: fields)
     }
 
-    /// The machine's time, and that of its last tick.
+    /// Encodes the failover machine's time, and the time when its failure detector last ran.
     package static func time(_ time: Timestamp, lastTick: Timestamp?) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.append(bigEndian: time.milliseconds)
@@ -25,7 +25,7 @@ package enum ControllerRows {
         return bytes
     }
 
-    /// Reads the time.
+    /// Decodes the failover machine's time, and the time when its failure detector last ran.
     package static func time(decoding fields: Span<UInt8>) throws(FormatError) -> (Timestamp, lastTick: Timestamp?) {
         var reader = ByteReader(fields)
         let time = Timestamp(milliseconds: try reader.signed("time"))
@@ -38,7 +38,7 @@ package enum ControllerRows {
     private static let roles: [RegionRole] = [.primary, .secondary, .promotedSecondary, .demotedPrimary]
     private static let states: [RegionState] = [.healthy, .suspect, .failed, .recovering]
 
-    /// A region's role, state and when it was last heard from.
+    /// Encodes a region's role, state and last-seen time.
     ///
     /// The region's silence is the machine's time minus `lastSeen`.
     package static func region(_ role: RegionRole, _ state: RegionState, lastSeen: Timestamp) -> [UInt8] {
@@ -49,7 +49,7 @@ package enum ControllerRows {
         return bytes
     }
 
-    /// Reads a region's row.
+    /// Decodes a region's role, state and last-seen time.
     package static func region(
         decoding fields: Span<UInt8>
     ) throws(FormatError) -> (role: RegionRole, state: RegionState, lastSeen: Timestamp) {
@@ -64,16 +64,16 @@ package enum ControllerRows {
         return (roles[role], states[state], lastSeen)
     }
 
-    /// The fields of a row that are not times, for the digest of a store; nil if there are none.
+    /// Strips the times from a controller row for the store's digest; returns nil for the row that holds only times.
     ///
-    /// The digest must not change with the controller's time, which also moves in transactions that change nothing else
-    /// here.
+    /// The digest must not depend on the controller's time, which advances even in transactions that change nothing
+    /// else in this table.
     package static func timeless(_ key: [UInt8], _ fields: [UInt8]) -> [UInt8]? {
         if key == Key.controller(Name.time.rawValue) { return nil }
         return key.first == UInt8(ascii: "r") ? Array(fields.prefix(2)) : fields
     }
 
-    /// The length of a lease, and the record of leases.
+    /// Encodes the configured lease duration (nil if leases are off) and the lease state, with any pending failover.
     package static func leases(_ milliseconds: Int64?, _ record: LeaseRecord) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.append(bigEndian: milliseconds ?? 0)
@@ -103,7 +103,7 @@ package enum ControllerRows {
         return (milliseconds == 0 ? nil : milliseconds, record)
     }
 
-    /// The configuration in use, without its lease.
+    /// Encodes the failover configuration, except for the lease duration, which is stored in the row `leases`.
     package static func configuration(_ configuration: FailoverConfiguration) -> [UInt8] {
         var bytes: [UInt8] = []
         bytes.append(region: configuration.local)

@@ -5,11 +5,11 @@ package import RegionFailover
 ///
 /// The key is the position that the write had in the queue.
 package struct DeadRow: Sendable, Hashable {
-    /// Why the write was parked.
+    /// Why the write became a dead letter.
     package enum Cause: UInt8, Sendable, Hashable, CaseIterable {
         /// The region refused the write as often as the policy allows.
         case attempts = 1
-        /// An earlier write of the same key was parked.
+        /// An earlier write of the same key became a dead letter, so this one was set aside too, to keep their order.
         case key = 2
 
         /// The name that the tool prints.
@@ -26,12 +26,12 @@ package struct DeadRow: Sendable, Hashable {
 
     /// The longest reason, in bytes of UTF-8.
     package static let reasonMax = 1024
-    /// The offset of the reason in the fields, directly after its length.
+    /// The byte offset of the text of `reason` in the encoded row, directly after its two-byte length.
     static let reasonOffset = 15
 
-    /// The maximum number of bytes of an entry's row, including its key and checksum.
+    /// An upper bound on the size of a dead letter's row in bytes, including its key and checksum.
     ///
-    /// `rawBytes`: The entry's bytes of key, value and clock.
+    /// `rawBytes`: The total size of the write's key, value and clock.
     package static func bytesMax(rawBytes: Int) -> Int { rawBytes + reasonMax + 256 }
 
     package init(cause: Cause, attempts: UInt32, parkedAt: Timestamp, reason: String, entry: FrameContent.Entry) {
@@ -80,7 +80,7 @@ package struct DeadRow: Sendable, Hashable {
         entry = entries[0]
     }
 
-    /// Verifies and decodes a stored pair.
+    /// Verifies the checksum of a row of a `dead` table, and decodes its position and its dead letter.
     package static func read(
         _ key: [UInt8],
         _ value: Span<UInt8>,

@@ -3,17 +3,19 @@ internal import RegionFailover
 
 /// The writes that have left one queue without being delivered: a row `departures/N` of the superblock.
 ///
-/// The table `lost` has only positions, and no row for entries that were drained or queued again. This log adds the
-/// identities, and those positions. Deliveries are not logged, so they cost nothing: a write that has left the queue
-/// and is not in the log was delivered. That conclusion needs a complete log, which a reader verifies by comparing the
-/// counts with the region's counters. Earlier releases ignore the row, and so leave it incomplete.
+/// The table `lost` has only positions, and no row for entries that were drained, or for dead letters that were queued
+/// again. This log adds the identities of the writes, and the positions that `lost` omits.
+///
+/// Deliveries are not logged, so they cost nothing: a write that has left the queue and is not in the log was
+/// delivered. That conclusion needs a complete log, which a reader verifies by comparing the log's counts with the
+/// region's counters. Earlier releases ignore the row, and so leave it incomplete.
 package struct DepartureLog: Sendable, Hashable {
     package enum Reason: UInt8, Sendable {
-        /// The run is the union of several, and can also cover delivered writes.
+        /// Several ranges were merged to save space, so the range can also cover writes that were delivered.
         case uncertain = 0
         case dropped, expired, discarded, deleted, drained, moved, retried
 
-        /// The maximum number of runs to keep after adding one with this reason.
+        /// The maximum number of ranges (runs) that the log keeps after one with this reason has been added.
         ///
         /// The limit is lower for reasons that can occur in every transaction, because each change rewrites the whole
         /// row.
@@ -26,7 +28,7 @@ package struct DepartureLog: Sendable, Hashable {
         var incarnation: UInt64
     }
 
-    /// Consecutive sequences of a source, or consecutive positions if `source` is nil.
+    /// A range of sequence numbers of one `source`, or of queue positions if that is nil, with their reason to leave.
     private struct Run: Hashable {
         var source: Source?
         var numbers: ClosedRange<UInt64>
@@ -36,18 +38,18 @@ package struct DepartureLog: Sendable, Hashable {
     package static let keyPrefix = Key.text("departures/")
     private static let runsMax = 2048
 
-    /// The runs, oldest first.
+    /// The logged ranges of sequence numbers and positions, oldest first.
     private var runs: [Run] = []
-    /// The number of logged identities, which equals the counters `drained` and `dropped` in a complete log.
+    /// The number of logged identities; in a complete log, the sum of the region's counters `drained` and `dropped`.
     package private(set) var identityCount: UInt64 = 0
-    /// The number of logged positions, which equals the counters `drained` and `retried` in a complete log.
+    /// The number of logged positions; in a complete log, the sum of the region's counters `drained` and `retried`.
     package private(set) var positionCount: UInt64 = 0
 
     package init() {}
 
     package static func key(queue: UInt32) -> [UInt8] { keyPrefix + "\(queue)".utf8 }
 
-    /// The queue that a key of the superblock names; nil for the key of another row.
+    /// Parses the queue number from a superblock key of the form `departures/N`; nil for any other key.
     static func queue(of key: [UInt8]) -> UInt32? {
         key.starts(with: keyPrefix) ? UInt32(String(decoding: key.dropFirst(keyPrefix.count), as: UTF8.self)) : nil
     }
@@ -84,7 +86,7 @@ package struct DepartureLog: Sendable, Hashable {
         if runs.count > run.reason.runsMax { shrink(to: run.reason.runsMax) }
     }
 
-    /// Replaces the older runs of each source by their union, which loses precision but not completeness.
+    /// Shortens the log by merging the older ranges of each source into one that covers them all, marked `uncertain`.
     private mutating func shrink(to countMax: Int) {
         var unions: [Run] = []
         for run in runs.dropLast(countMax / 2) {
@@ -96,7 +98,8 @@ package struct DepartureLog: Sendable, Hashable {
             unions[index].numbers = min(one.lowerBound, other.lowerBound)...max(one.upperBound, other.upperBound)
             unions[index].reason = .uncertain
         }
-        // If there are too many sources, forget the oldest. The counts then show that the log is incomplete.
+        // If too many merged ranges remain, discard the oldest. Decrement a count for each, so that the counts no
+        // longer match the region's counters and readers can detect that the log is incomplete.
         for run in unions.dropLast(countMax / 4) {
             if run.source == nil { positionCount &-= 1 } else { identityCount &-= 1 }
         }

@@ -5,12 +5,12 @@ private import Bytes
 /// Each dictionary is stored twice. Otherwise, one flipped bit could make every block unreadable that uses the
 /// dictionary.
 package enum DictionaryRow {
-    /// How often each dictionary is stored.
+    /// The number of redundant copies that are stored of each dictionary.
     package static let copies: UInt8 = 2
     /// The maximum number of bytes in a dictionary.
     package static let bytesMax = 64 << 10
 
-    /// The key of a copy, counted from 0.
+    /// The key of one copy of dictionary `number`; `copy` is 0 or 1.
     package static func key(_ number: UInt32, copy: UInt8) -> [UInt8] { [UInt8](bigEndian: number) + [copy] }
 
     /// Verifies and decodes a stored pair: the dictionary's number, the number of the copy, and the dictionary's bytes.

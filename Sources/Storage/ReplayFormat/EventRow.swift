@@ -30,7 +30,7 @@ package enum EventRow {
         return [kind] + fields.encoded(at: event.at)
     }
 
-    /// Verifies and decodes a stored pair.
+    /// Verifies the checksum of a row of the table `history`, and decodes its event number and its event.
     package static func read(_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) -> (UInt64, FailoverEvent) {
         let fields = try Row.open(value, key: key, in: .history)
         return (try Key.number(from: key.span), try decode(fields.span))
@@ -69,7 +69,7 @@ package enum EventRow {
         return FailoverEvent(kind: kind, at: at, region: fields.region.first)
     }
 
-    /// The fields after the kind and the time, which are the same for every kind.
+    /// The fields of an encoded event that follow its kind and time; all kinds of events share this layout.
     private struct Fields {
         var region: [RegionID] = []
         var replaced: [RegionID] = []

@@ -56,7 +56,8 @@ extension FrameColumns {
         for index in 1..<writes.count {
             if originIndices.isEmpty {
                 if writes[index].origin == first { continue }
-                // This is the second origin. All entries before it have the first one.
+                // This is the first write with a different origin, so fill in the origin index 0 for all earlier
+                // writes.
                 originIndices = Array(repeating: 0, count: index)
             }
             let known = origins.firstIndex(of: writes[index].origin)
@@ -67,7 +68,7 @@ extension FrameColumns {
 }
 
 extension FrameColumns.Numbers {
-    /// The numbers that `value` returns for `count` entries.
+    /// Builds a column from `value(0)` to `value(count - 1)`; if the step is constant, the values are not stored.
     @inline(__always)
     init(_ count: Int, _ value: (Int) -> UInt64) {
         guard count > 0 else { return }

@@ -5,18 +5,18 @@ internal import RegionFailover
 ///
 /// Most columns are arithmetic sequences, for which only the first value and the step are stored.
 struct FrameColumns: Sendable {
-    /// A number for each entry.
+    /// A column with one integer per entry, stored as a first value and a constant step where possible.
     struct Numbers: Sendable {
         var first: UInt64 = 0
         var step: UInt64 = 0
-        /// Each number, if the steps differ; empty otherwise.
+        /// Every value of the column if they do not rise by a constant step; otherwise empty.
         var all: [UInt64] = []
 
         subscript(index: Int) -> UInt64 {
             all.isEmpty ? first &+ step &* UInt64(truncatingIfNeeded: index) : all[index]
         }
 
-        /// Whether the `count` numbers are known to rise by `step`.
+        /// Whether this column of `count` values is stored as an arithmetic sequence with the given `step`.
         func rise(by step: UInt64, _ count: Int) -> Bool { all.isEmpty && (count == 1 || self.step == step) }
     }
 
@@ -55,7 +55,7 @@ struct FrameColumns: Sendable {
 
     func timestamp(_ index: Int) -> Timestamp? { timestamps.isEmpty ? nil : timestamps[index] }
 
-    /// Bytes of an entry's key, value and clock.
+    /// The total size of an entry's key, value and clock, in bytes.
     func rawBytes(_ index: Int) -> Int { keys[index].count + values[index].count + clocks[index].count }
 
     /// A copy of an entry's write.

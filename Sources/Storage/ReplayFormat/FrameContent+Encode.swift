@@ -19,7 +19,7 @@ extension FrameContent {
         var columns = alike == nil ? FrameColumns(writes, enqueuedAt: times) : FrameColumns(alike: writes, at: times[0])
         let stamped = columns.timestamps.compactMap(\.self)
         let stamps = FrameColumns.Numbers(stamped.count) { UInt64(bitPattern: stamped[$0].milliseconds) }
-        // Writes that are alike have no clocks.
+        // Uniform writes (`alike` is not nil) have no clocks, so their clock sizes need not be read.
         let clocks = FrameColumns.Numbers(alike == nil ? count : 0) { UInt64(writes[$0].clock.count) }
         let keys = alike?.keys ?? FrameColumns.Numbers(count) { UInt64(writes[$0].key.count) }
         let values = alike?.values ?? FrameColumns.Numbers(count) { UInt64(writes[$0].value.count) }
@@ -59,9 +59,9 @@ extension FrameContent {
 
     /// Encodes a frame of one write, like ``encode(_:enqueuedAt:)`` without the columns.
     package static func encode(_ write: OutstandingWrite, enqueuedAt time: Timestamp) -> [UInt8] {
-        // Each column has a byte for its mode and a number of up to 10 bytes.
+        // Reserve 11 bytes for each of the 7 numeric columns: one for its encoding mode, and up to 10 for a varint.
         [UInt8](room: 5 + 7 * 11 + write.origin.rawValue.utf8.count + write.rawBytes) {
-            // One entry, from one origin:
+            // The frame begins with the number of entries and the number of origins, which are both 1.
             $0.append(1)
             $0.append(1)
             $0.append(region: write.origin)
@@ -115,8 +115,9 @@ extension OutputSpan<UInt8> {
         append(copying: bytes)
     }
 
-    /// Adds a column of flags, empty if none is set: mode 0 if none is set, 1 if all are set, 2 with a bit for each,
-    /// low bits first.
+    /// Adds a column of flags: mode 0 if none is set, 1 if all are set, and otherwise 2 followed by a bitmap.
+    ///
+    /// `flags` may be empty if none is set. The bitmap has the first flag in the lowest bit.
     @_lifetime(self: copy self)
     fileprivate mutating func append(_ flags: [Bool], _ count: Int) {
         let set = flags.count(where: \.self)

@@ -116,7 +116,8 @@ package enum FrameContent {
         _ field: StaticString
     ) throws(FormatError) -> StringRanges {
         let sizes = try readNumbers(count, &reader, field)
-        // Limit each size, so that the sum cannot overflow. A size that is too large still makes the sum too large.
+        // Clamp each size to just above the maximum frame size, so that the sum cannot overflow but an invalid size
+        // still fails the check below.
         let limited = { (index: Int) in min(sizes[index], UInt64(bytesMax) + 1) }
         let size = sizes.rise(by: 0, count) ? UInt64(count) * limited(0) : (0..<count).reduce(0) { $0 + limited($1) }
         guard size <= UInt64(reader.remaining) else { throw FormatError("\(field) end too early") }
@@ -151,7 +152,7 @@ package enum Bitmap {
 }
 
 extension ByteReader {
-    /// A region's name: one byte of length, then the name.
+    /// Reads a region's name: one byte of length, then the name.
     package mutating func region(_ field: StaticString) throws(FormatError) -> RegionID {
         let length = Int(try byte(field))
         guard let region = RegionID(utf8: try array(length, field)) else {

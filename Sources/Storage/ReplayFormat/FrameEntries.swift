@@ -5,7 +5,7 @@ package import RegionFailover
 ///
 /// Access to the fields of an entry copies nothing; ``write(_:)`` returns a copy.
 package struct FrameEntries: Sendable {
-    /// Shares the columns, because a copy of them retains many arrays.
+    /// Boxes the columns in one object, so that copying `FrameEntries` retains one reference instead of many arrays.
     private final class Shared: Sendable {
         let columns: FrameColumns
         init(_ columns: FrameColumns) { self.columns = columns }
@@ -14,7 +14,7 @@ package struct FrameEntries: Sendable {
     package let content: [UInt8]
     private let shared: Shared
     var columns: FrameColumns { shared.columns }
-    /// The indices in the frame of the entries that the queue has; nil if it has all.
+    /// The indices in the frame of the entries that are not skipped as duplicates; nil if none is skipped.
     private var kept: [Int]?
 
     /// Encodes `writes` as a frame, each with its time: from 1 to ``FrameContent/entriesMax`` of them.
@@ -51,27 +51,27 @@ package struct FrameEntries: Sendable {
     /// Whether the entries differ only in key and value, and in their sequences, which rise by one.
     var areAlike: Bool { kept == nil && columns.areAlike }
 
-    /// The index of an entry in the columns.
+    /// Converts an index among the entries that are not skipped to the index of that entry in the frame's columns.
     func row(_ index: Int) -> Int { kept?[index] ?? index }
 
-    /// The bytes of an entry's key, value and clock.
+    /// The total size of an entry's key, value and clock, in bytes.
     package func rawBytes(_ index: Int) -> Int { columns.rawBytes(row(index)) }
 
-    /// The bytes of all entries' keys, values and clocks.
+    /// The total size of all entries' keys, values and clocks, in bytes.
     package var rawBytes: Int {
         if kept == nil { return columns.keys.size + columns.values.size + columns.clocks.size }
         return (0..<count).reduce(0) { $0 + rawBytes($1) }
     }
 
-    /// The first entry's identity, if the columns alone show that the sequences are consecutive and all sizes are
-    /// valid.
+    /// The first entry's identity if the frame needs no validation entry by entry; otherwise nil.
     ///
-    /// If it is nil, the entries must be checked one by one.
+    /// That is the case if the columns alone show that all entries have one origin and incarnation, consecutive
+    /// sequence numbers, and keys, values and clocks within the size limits.
     package var startOfRun: WriteIdentity? {
         let (first, rest) = (columns.sequences[0], UInt64(columns.count - 1))
         guard kept == nil, columns.originIndices.isEmpty, columns.incarnations.rise(by: 0, columns.count),
             columns.sequences.rise(by: 1, columns.count), first <= .max - rest,
-            // No string is larger than its column.
+            // If all keys together are within the limit for one key, so is each key; likewise for values and clocks.
             columns.keys.size <= OutstandingWrite.keySizeMax, columns.values.size <= OutstandingWrite.valueSizeMax,
             columns.clocks.size <= OutstandingWrite.clockSizeMax
         else { return nil }
@@ -91,7 +91,7 @@ package struct FrameEntries: Sendable {
         )
     }
 
-    /// The parts of an entry that differ from `write`; the time and the clock are not compared.
+    /// Which of kind, key and value differ between an entry and `write`; timestamps and clocks are not compared.
     package func differences(_ index: Int, from write: OutstandingWrite) -> [OutstandingWrite.Part] {
         let row = row(index)
         var parts: [OutstandingWrite.Part] = []

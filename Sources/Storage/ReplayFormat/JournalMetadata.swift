@@ -15,7 +15,7 @@ package struct JournalMetadata: Sendable, Hashable {
 
     /// The journal that holds the records after ``record``; nil if there is none and the data file is complete.
     package var id: ID?
-    /// The number of the last record that is in the data file.
+    /// The number of the last journal record whose changes have been checkpointed to the data file.
     package var record: UInt64
     /// The number of the last transaction that is in the data file.
     package var transaction: UInt64
@@ -46,10 +46,10 @@ package struct JournalMetadata: Sendable, Hashable {
     }
 
     static let key = Key.text(Superblock.Name.journal.rawValue)
-    /// The name in the checksum of this row while there is a journal.
+    /// The table name that goes into this row's checksum while a journal is in use, so that older versions reject it.
     static let tableName = "superblock/journal"
 
-    /// Whether these fields name a journal.
+    /// Whether the encoded row has a non-zero journal ID, which means that a journal is in use.
     static func isInUse(_ fields: Span<UInt8>) -> Bool {
         fields.count >= 16 && (fields.bigEndian(at: 0) != 0 || fields.bigEndian(at: 8) != 0)
     }

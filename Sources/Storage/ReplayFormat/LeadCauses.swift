@@ -44,19 +44,19 @@ package struct LeadCause: Sendable, Hashable {
 
 /// The causes of the last changes of the acting primary: the row `causes` of the superblock.
 ///
-/// They are not fields of the events, because earlier releases would report such events as damaged. Those releases
-/// ignore this row.
+/// The causes are not stored in the events, because earlier releases would report events with extra fields as damaged.
+/// Those releases ignore this row.
 package struct LeadCauses: Sendable, Hashable {
     package static let key = Key.text("causes")
-    /// A failover has two events, so this covers all failovers that ``RetainedChanges`` has.
+    /// The maximum number of causes: one per failover that ``RetainedChanges`` keeps, each of which has two events.
     private static let countMax = RetainedChanges.eachMax / 2
 
-    /// The causes by the epoch that each change has begun.
+    /// The cause of each change of primary, keyed by the epoch that the change started.
     package private(set) var byEpoch: [UInt64: LeadCause] = [:]
 
     package init() {}
 
-    /// Adds a cause, and deletes the oldest one beyond the limit.
+    /// Records the cause of the change that started `epoch`, and evicts the oldest cause if there are too many.
     package mutating func add(_ cause: LeadCause, epoch: UInt64) {
         byEpoch[epoch] = cause
         if byEpoch.count > Self.countMax, let oldest = byEpoch.keys.min() { byEpoch[oldest] = nil }

@@ -3,23 +3,24 @@ package import RegionFailover
 
 /// A range of positions whose entries left a queue without being received: a row of the table `lost`.
 package struct LostRow: Sendable, Hashable {
-    /// Why the entries left.
+    /// Why the entries left the queue without being delivered.
     package enum Reason: UInt8, Sendable, Hashable, CaseIterable {
         /// The queue had reached a limit, and its policy was to drop the oldest entries.
         case dropped = 1
-        /// The entries were older than the limit.
+        /// The entries had been queued for longer than the queue's maximum age.
         case expired = 2
-        /// Their region was removed by force.
+        /// The entries' region was removed from the deployment with `force`.
         case removed = 3
-        /// Their block was damaged; the row has its bytes.
+        /// The entries' block was damaged; the row keeps a copy of the damaged bytes.
         case damaged = 4
-        /// Their block was missing.
+        /// The entries' block was missing from the queue's table.
         case missing = 5
-        /// They were dead letters, and were dropped on request.
+        /// The entries were dead letters, and were discarded on request.
         case discarded = 6
-        /// An operator deleted them from the queue.
+        /// An operator deleted the entries from the queue.
         case deleted = 7
-        /// An operator moved them from the queue to the dead letters, which account for them from then on.
+        /// An operator moved the entries from the queue to the dead letters, so they count as dead letters, not as
+        /// lost.
         case parked = 8
 
         /// The name that the tool prints.
@@ -30,9 +31,9 @@ package struct LostRow: Sendable, Hashable {
     package var at: Timestamp
     /// How many entries in the range this row accounts for.
     package var entries: UInt64
-    /// Their raw bytes; 0 if unknown.
+    /// The total size of those entries' keys, values and clocks, in bytes; 0 if unknown.
     package var rawBytes: UInt64
-    /// The chain's digest after the range, with which the chain continues.
+    /// The digest of the queue's hash chain after the range, from which verification resumes after the gap.
     package var anchor: Hash128
     /// The damaged block as it was found.
     package var block: [UInt8]
@@ -80,14 +81,14 @@ package struct LostRow: Sendable, Hashable {
 extension LostRow {
     /// Whether the row records a gap that an operator made by removing entries from the queue.
     ///
-    /// If exactly the entries of a ``Reason/parked`` row are discarded later, the new row has the same key. It then
-    /// keeps the anchor, which marks it as the record of the gap.
+    /// If exactly the dead letters of a ``Reason/parked`` row are discarded later, the `discarded` row has the same key
+    /// and replaces it. That row keeps the non-zero anchor, which shows that it also records a gap in the queue.
     package var isRemoval: Bool { reason == .deleted || reason == .parked || reason == .discarded && anchor != .zero }
 
-    /// Whether the row explains why no block has its positions.
+    /// Whether the row records a gap in the queue, that is, positions that no block contains.
     package var isGap: Bool { reason == .damaged || reason == .missing || isRemoval }
 
-    /// Verifies and decodes a stored pair.
+    /// Verifies the checksum of a row of the table `lost`, and decodes its key and its value.
     package static func read(_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) -> (LostKey, LostRow) {
         let fields = try Row.open(value, key: key, in: .lost)
         return (try LostKey(decoding: key.span), try LostRow(decoding: fields.span))
@@ -115,7 +116,7 @@ package struct LostKey: Sendable, Hashable {
     }
 }
 
-/// The decoded key of the table `seen`.
+/// A decoded key of a queue's deduplication table `seen`: a range of accepted identities, or an origin's floor.
 package enum SeenKey: Sendable, Hashable {
     case range(origin: RegionID, incarnation: UInt64, first: UInt64)
     case floor(origin: RegionID)
@@ -142,14 +143,14 @@ package enum SeenKey: Sendable, Hashable {
     }
 }
 
-/// The values of the table `seen`.
+/// Encodes and decodes the values of the table `seen`, in which a queue records identities for deduplication.
 package enum SeenRow {
-    /// A range's last sequence.
+    /// Encodes the value of a row for a range of identities: the range's last sequence number.
     package static func last(_ sequence: UInt64) -> [UInt8] {
         [UInt8](room: 8 + Row.checksumSize) { $0.append(bigEndian: sequence) }
     }
 
-    /// Reads a range's last sequence.
+    /// Decodes the value of a row for a range of identities: the range's last sequence number.
     package static func last(decoding fields: Span<UInt8>) throws(FormatError) -> UInt64 {
         try Key.number(from: fields)
     }
@@ -167,7 +168,7 @@ package enum SeenRow {
         }
     }
 
-    /// Verifies and decodes a range; nil for a floor.
+    /// Verifies and decodes a row that holds a range of identities; returns nil if the row holds an origin's floor.
     package static func range(_ key: [UInt8], _ value: Span<UInt8>, in table: Table) throws(FormatError) -> Range? {
         guard case .range(let origin, let incarnation, let first) = try SeenKey(decoding: key.span) else { return nil }
         let fields = try Row.open(value, key: key, in: table)
@@ -176,12 +177,12 @@ package enum SeenRow {
         return Range(origin, incarnation, first...last)
     }
 
-    /// The fields of a floor: the highest identity that may have been deleted from the table.
+    /// Encodes an origin's floor: the highest identity that may have been evicted from the deduplication table.
     package static func floor(_ incarnation: UInt64, _ sequence: UInt64) -> [UInt8] {
         Key.number(incarnation) + Key.number(sequence)
     }
 
-    /// Reads a floor.
+    /// Decodes an origin's floor, the highest identity that may have been evicted, as incarnation and sequence.
     package static func floor(decoding fields: Span<UInt8>) throws(FormatError) -> (UInt64, UInt64) {
         var reader = ByteReader(fields)
         let incarnation = try reader.number(UInt64.self, "incarnation")

@@ -3,9 +3,9 @@ package import RegionFailover
 
 /// The sub-databases of a receiver's store.
 package enum LedgerTable: String, Sendable, CaseIterable {
-    /// The version of the format, and the highest epoch.
+    /// The version of the format, and the highest epoch that the receiver has seen.
     case ledger
-    /// The identities of the applied writes: ranges and floors, with the same keys as in the table `seen` of a queue.
+    /// The identities of the applied writes, in the same layout as a queue's deduplication table `seen`.
     case applied
     /// The receiver's own data, under its own keys.
     case state
@@ -17,7 +17,7 @@ extension Row {
         seal(fields, key: key, inTable: table.rawValue)
     }
 
-    /// The fields of a value from a table of a receiver's store.
+    /// Verifies the checksum of a value from a receiver's store, and returns the value without the checksum.
     package static func open(_ value: Span<UInt8>, key: [UInt8], in table: LedgerTable) throws(FormatError) -> [UInt8] {
         try open(value, key: key, inTable: table.rawValue)
     }
@@ -28,12 +28,12 @@ package enum LedgerRow {
     /// The version of the format; newer versions are refused.
     package static let currentVersion: UInt32 = 1
 
-    /// The key of the version.
+    /// The key of the row that holds the format version.
     package static let formatKey = Key.text("format")
-    /// The key of the highest epoch.
+    /// The key of the row that holds the highest epoch that the receiver has seen.
     package static let epochKey = Key.text("epoch")
 
-    /// The version's fields.
+    /// Encodes the row that holds the format version.
     package static func format(_ version: UInt32 = currentVersion) -> [UInt8] { [UInt8](bigEndian: version) }
 
     /// Decodes the version; a newer version may have more fields after it.
@@ -46,13 +46,13 @@ package enum LedgerRow {
     }
 }
 
-/// A decoded pair of the table `applied`.
+/// A decoded row of the table `applied`, in which a receiver records the identities of the writes it has applied.
 package enum AppliedPair: Sendable, Hashable {
     case range(origin: RegionID, incarnation: UInt64, first: UInt64, last: UInt64)
     /// The highest identity that may have been deleted from the table.
     case floor(origin: RegionID, incarnation: UInt64, sequence: UInt64)
 
-    /// Verifies and decodes a stored pair.
+    /// Verifies the checksum of a row of the table `applied`, and decodes it.
     package init(_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) {
         let decoded = try SeenKey(decoding: key.span)
         let fields = try Row.open(value, key: key, in: LedgerTable.applied)

@@ -36,12 +36,12 @@ public struct NewWrite: Sendable, Hashable {
     /// Removes a key, given as text.
     public static func delete(_ key: String) -> Self { delete(Array(key.utf8)) }
 
-    /// The raw bytes of the write, as limits and counters use them: key, value and clock.
+    /// The total size of the key, value and clock in bytes, which is the size that limits and counters use.
     package var rawBytes: Int { key.count + value.count + clock.count }
 }
 
 extension WriteIdentity {
-    /// The number of sequences that are reserved for each millisecond.
+    /// The size of the range of sequence numbers per millisecond, when the store derives them from the time.
     package static let sequencesPerMillisecond: UInt64 = 1024
 
     /// The first sequence for writes that are numbered at `now`, which exceeds all those assigned earlier.
@@ -53,7 +53,7 @@ extension WriteIdentity {
 }
 
 extension NewWrite {
-    /// The writes of one call with identities that follow each other, beginning with `first`.
+    /// Assigns identities to `writes`: the first gets `first`, and each further one gets the next sequence number.
     package static func numbered(_ writes: [Self], from first: WriteIdentity) -> [OutstandingWrite] {
         writes.enumerated().map { index, write in
             OutstandingWrite(

@@ -6,7 +6,7 @@ package struct OutboxRecord: Sendable, Hashable {
     /// The newest write that one incarnation of an outbox has relayed.
     private struct Watermark: Sendable, Hashable {
         var identity: WriteIdentity
-        /// The latest time at which any of its relayed writes was made, on the origin's clock.
+        /// The latest timestamp of any write that this incarnation has relayed, on the origin's clock.
         var made: Timestamp
 
         func covers(_ write: OutstandingWrite) -> Bool {
@@ -14,30 +14,32 @@ package struct OutboxRecord: Sendable, Hashable {
         }
     }
 
-    /// The writes that a region relayed while another region was the primary.
+    /// Counts the writes that a region relayed from its outbox while another region was the primary.
     package struct LateWrites: Sendable, Hashable {
         package var count: UInt64
-        /// When the last one arrived.
+        /// When the last of these late writes reached the store.
         package var last: Timestamp
     }
 
     private static let watermarksMax = 64
 
-    /// The watermarks, with the most recently used one last.
+    /// The newest relayed write of each outbox incarnation, ordered from least to most recently updated.
     private var watermarks: [Watermark] = []
     package private(set) var late: [RegionID: LateWrites] = [:]
 
     package init() {}
 
-    /// Whether a write is new although its number has been relayed before, which shows that its database was restored.
+    /// Whether a new write reuses a sequence number that was relayed before, which shows that its database was
+    /// restored.
     ///
-    /// A write that is merely repeated cannot have been made after every relayed write of its outbox.
+    /// The timestamp distinguishes it from a retry: a retried write cannot be newer than every write that its outbox
+    /// has relayed.
     package func reusesNumber(_ write: OutstandingWrite) -> Bool {
         guard let made = write.timestamp, let mark = watermarks.last(where: { $0.covers(write) }) else { return false }
         return write.sequence <= mark.identity.sequence && made > mark.made
     }
 
-    /// Raises the watermark of the write's outbox.
+    /// Records `write` as relayed, by raising the highest sequence number and timestamp known for its outbox.
     package mutating func add(_ write: OutstandingWrite) {
         guard let made = write.timestamp else { return }
         var mark = Watermark(identity: write.identity, made: made)

@@ -48,7 +48,7 @@ extension OutstandingWrite: Codable {
         func invalid(_ member: Member, _ what: String) -> DecodingError {
             .dataCorruptedError(forKey: member, in: members, debugDescription: "\"\(member.rawValue)\" is \(what).")
         }
-        /// The bytes that are given as text, in base64 or in hexadecimal.
+        /// Decodes bytes from whichever of the fields `text`, `base64` and `hex` is present; nil if none is.
         func bytes(_ text: Member, _ base64: Member, _ hex: Member, max: Int) throws -> [UInt8]? {
             let given = [text, base64, hex].filter { members.contains($0) }
             guard given.count <= 1 else { throw invalid(given[1], "given in two forms") }

@@ -19,7 +19,7 @@ public struct OutstandingWrite: Sendable, Hashable {
     ///
     /// Otherwise new writes reuse old identities and are treated as duplicates.
     public var incarnation: UInt64
-    /// The write's sequence number in that log.
+    /// The write's sequence number in the log of its origin.
     public var sequence: UInt64
     /// The key that the write changes; at most ``keySizeMax`` bytes.
     public var key: [UInt8]
@@ -90,7 +90,7 @@ public struct OutstandingWrite: Sendable, Hashable {
         WriteIdentity(origin: origin, incarnation: incarnation, sequence: sequence)
     }
 
-    /// The raw bytes of the write, as limits and counters use them: key, value and clock.
+    /// The total size of the key, value and clock in bytes, which is the size that limits and counters use.
     @inlinable public var rawBytes: Int { key.count + value.count + clock.count }
 
     /// The key as text; invalid UTF-8 becomes U+FFFD.
@@ -103,7 +103,7 @@ extension OutstandingWrite {
     /// The parts that two writes with the same identity must have in common.
     package enum Part: String, Sendable { case kind, key, value }
 
-    /// The parts that differ from `write`; a retry may have a new time and a new clock.
+    /// Which of kind, key and value differ from `write`; timestamp and clock are ignored, as a retry may change them.
     package func differences(from write: OutstandingWrite) -> [Part] {
         var parts: [Part] = []
         if kind != write.kind { parts.append(.kind) }
@@ -117,9 +117,9 @@ extension OutstandingWrite {
 public struct WriteIdentity: Sendable, Hashable {
     /// The region whose log holds the write.
     public var origin: RegionID
-    /// The incarnation of that log.
+    /// The generation of the origin's log, which increases whenever the log restarts its sequence numbers.
     public var incarnation: UInt64
-    /// The write's number in that incarnation.
+    /// The write's sequence number within that incarnation of the origin's log.
     public var sequence: UInt64
 
     /// Creates an identity.
@@ -134,7 +134,7 @@ public struct WriteIdentity: Sendable, Hashable {
 public struct QueueEntry: Sendable, Hashable {
     /// The entry's position in its queue; positions are assigned consecutively from 1 and are never reused.
     public var position: UInt64
-    /// When it was appended, on the controller's clock.
+    /// When the entry was appended to the queue, on the controller's clock.
     public var enqueuedAt: Timestamp
     /// The write itself.
     public var write: OutstandingWrite

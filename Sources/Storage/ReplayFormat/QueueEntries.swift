@@ -9,26 +9,26 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
     /// Consecutive entries of one block.
     private struct Part: Sendable {
         var entries: FrameEntries
-        /// The index of the first entry in the frame.
+        /// The index in `entries`, the block's decoded frame, at which this part begins.
         var start: Int
-        /// The index of the first entry in the collection.
+        /// The index in the whole `QueueEntries` collection at which this part begins.
         var index: Int
-        /// The position of the first entry.
+        /// The queue position of this part's first entry.
         var position: UInt64
     }
 
     private var parts: [Part] = []
-    /// The raw bytes of all entries.
+    /// The total size of the keys, values and clocks in all parts, in bytes; slicing does not reduce it.
     private var bytes = 0
     /// The index of the first entry; a slice keeps the indices of the full collection.
     public private(set) var startIndex = 0
     /// The index after the last entry.
     public private(set) var endIndex = 0
 
-    /// No entries.
+    /// Creates an empty collection.
     package init() {}
 
-    /// A copy of entries, in their order.
+    /// Creates a collection with a copy of `entries`, in the same order.
     package init(_ entries: [QueueEntry]) {
         while endIndex < entries.count {
             let first = entries[endIndex].position
@@ -61,7 +61,7 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
         return part
     }
 
-    /// The index of the part that has an entry.
+    /// The index in `parts` of the part that contains the entry at `index` of the collection.
     private func part(of index: Int) -> Int {
         precondition(index >= startIndex && index < endIndex, "entry \(index) of \(startIndex)..<\(endIndex)")
         var (low, high) = (0, parts.count - 1)
@@ -82,14 +82,14 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
         return part.position + UInt64(index - part.index)
     }
 
-    /// The bytes of all keys, values and clocks.
+    /// The total size of all keys, values and clocks, in bytes.
     public var rawBytes: Int {
         var bytes = 0
         forEachPart { part, slots in for slot in slots { bytes += part.entries.rawBytes(slot) } }
         return bytes
     }
 
-    /// Calls `body` with each part that has entries of this collection, and with their indices in its frame.
+    /// Calls `body` with each part that overlaps this slice, and the overlap as a range of indices in the part's frame.
     private func forEachPart<Failure: Error>(_ body: (Part, Range<Int>) throws(Failure) -> Void) throws(Failure) {
         guard !isEmpty else { return }
         for number in part(of: startIndex)...part(of: endIndex - 1) {
@@ -123,12 +123,10 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
     /// Whether both have the same entries at the same positions.
     public static func == (lhs: Self, rhs: Self) -> Bool { lhs.elementsEqual(rhs) }
 
-    /// Adds the entries of a block from `position` on, up to `entriesMax` entries and `bytesMax` raw bytes in the
-    /// collection.
+    /// Appends a block's entries from queue position `position` onwards, until the collection reaches a size limit.
     ///
-    /// An empty collection gets at least one entry.
-    ///
-    /// Returns whether all of these entries were added.
+    /// `entriesMax` and `bytesMax` limit the whole collection, but an empty collection accepts one entry of any size.
+    /// Returns false if a limit was reached before the end of the block.
     package mutating func append(
         _ entries: FrameEntries,
         of header: BlockHeader,

@@ -14,7 +14,7 @@ public struct QueueLimits: Sendable, Hashable {
 
         /// The name that the tool and the scenario language use.
         public var name: String { self == .reject ? "reject" : "dropOldest" }
-        /// The policy of that name.
+        /// Parses a policy from its ``name``; nil if the name is unknown.
         public init?(name: String) {
             guard let policy = Self.allCases.first(where: { $0.name == name }) else { return nil }
             self = policy

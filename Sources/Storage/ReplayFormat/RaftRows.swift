@@ -10,22 +10,23 @@ package enum RaftRows {
     private static let partPrefix = UInt8(ascii: "c")
     private static let digestPrefix = UInt8(ascii: "d")
 
-    /// The last entry that was applied.
+    /// The replica's progress: the last log entry that it has applied, and the state that goes with that entry.
     package struct Applied: Sendable, Hashable {
         package var index: UInt64 = 0
         package var term: UInt64 = 0
-        /// XXH3-128 of the last command, to detect that the log has another command at this index.
+        /// The XXH3-128 hash of the last applied command, to detect a log that has a different command at this index.
         package var command = Hash128.zero
-        /// The log's time: the latest time of any command.
+        /// The time of the replicated state machine: the latest timestamp of any applied command.
         package var time = Timestamp(milliseconds: 0)
         /// Whether any command has set the time.
         package var hasTime = false
         /// The version of the rules for the execution of commands.
         package var version: UInt32 = 1
-        /// The sum, modulo 2^128, of the hashes of all sessions, outcomes and parts, which does not depend on their
-        /// order.
+        /// An order-independent checksum of the rows of sessions, outcomes and command parts.
+        ///
+        /// It is the sum of the rows' hashes, modulo 2^128.
         package var sum = Hash128.zero
-        /// The bytes of the stored parts of incomplete commands.
+        /// The total size in bytes of the stored parts of multi-part commands that have not arrived completely.
         package var stagedBytes: UInt64 = 0
 
         package init() {}
@@ -65,7 +66,7 @@ package enum RaftRows {
     package struct Session: Sendable, Hashable {
         /// The client has received the outcome of every command below this sequence.
         package var respondedBelow: UInt64
-        /// The index of the session's last command, or of the command that opened it.
+        /// The log index of the session's last command, or of the command that opened it.
         package var lastIndex: UInt64
 
         package init(respondedBelow: UInt64, lastIndex: UInt64) {
@@ -117,7 +118,7 @@ package enum RaftRows {
         return key
     }
 
-    /// The decoded keys of the table.
+    /// A decoded key of the table `raft`, which says what kind of row it belongs to.
     package enum Subject: Sendable {
         case applied
         case session(SessionBytes)
@@ -157,7 +158,7 @@ package enum RaftRows {
         return outcome.agreed
     }
 
-    /// The hash of a session's, an outcome's or a part's row, for ``Applied/sum``.
+    /// The hash of a row that holds a session, an outcome or a part of a command; ``Applied/sum`` adds these up.
     package static func hash(_ key: [UInt8], _ fields: [UInt8]) -> Hash128 {
         var bytes: [UInt8] = []
         bytes.append(bigEndian: UInt16(key.count))
@@ -170,7 +171,7 @@ package enum RaftRows {
     package struct Outcome: Sendable, Hashable {
         /// The encoded outcome, which is equal on every replica.
         package var agreed: [UInt8]
-        /// The message for users.
+        /// The human-readable message of the outcome, which may differ between replicas of different versions.
         package var message: String
 
         package init(agreed: [UInt8], message: String = "") {

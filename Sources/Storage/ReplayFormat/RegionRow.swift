@@ -11,22 +11,22 @@ package struct RegionRow: Sendable, Hashable {
     package var headPosition: UInt64 = 1
     /// How many entries are queued.
     package var entries: UInt64 = 0
-    /// The bytes of their keys, values and clocks.
+    /// The total size of the queued entries' keys, values and clocks, in bytes.
     package var rawBytes: UInt64 = 0
-    /// The bytes of their blocks, including the keys.
+    /// The stored size of the queue's blocks, including their LMDB keys, in bytes.
     package var storedBytes: UInt64 = 0
-    /// When the first of them was appended; undefined if the queue is empty.
+    /// When the oldest queued entry was appended; undefined if the queue is empty.
     package var oldestEnqueuedAt = Timestamp(milliseconds: 0)
-    /// The chain's digest after the last entry that was queued.
+    /// The digest of the queue's hash chain after the last entry that was appended.
     package var chain = Hash128.zero
     package var counters = Counters()
     /// How many entries were acknowledged since the queue was last empty, for the event `replayed`.
     package var acknowledgedSinceEmpty: UInt64 = 0
-    /// How often the entry at the cursor was sent without an acknowledgement, as last stored.
+    /// The number of unacknowledged attempts to send the entry at the head of the queue, as last persisted.
     package var attempts: UInt32 = 0
     package var needsResync = false
     package var isPaused = false
-    /// When the pause ends; nil for a pause without an end.
+    /// When a pause of the replay ends by itself; nil if the pause has no deadline.
     package var pausedUntil: Timestamp?
     package var pauseReason = ""
     package var limits = QueueLimits()
@@ -41,7 +41,7 @@ package struct RegionRow: Sendable, Hashable {
         package var dropped: UInt64 = 0
         package var dead: UInt64 = 0
         package var lost: UInt64 = 0
-        /// Dead letters that were queued again, each at a new position.
+        /// The number of dead letters that were queued again, each at a new position.
         package var retried: UInt64 = 0
 
         package init() {}
@@ -55,9 +55,9 @@ package struct RegionRow: Sendable, Hashable {
         return gone.reduce(entries, &+) == counters.accepted
     }
 
-    /// The longest reason of a pause, in bytes of UTF-8.
+    /// The maximum length of `pauseReason`, in bytes of UTF-8.
     package static let pauseReasonMax = 1024
-    /// The offset of the reason in the fields, directly after its length.
+    /// The byte offset of the text of `pauseReason` in the encoded row, directly after its two-byte length.
     static let reasonOffset = 174
 
     private static let version: UInt8 = 1
@@ -115,7 +115,7 @@ package struct RegionRow: Sendable, Hashable {
         }
     }
 
-    /// Verifies and decodes a stored pair.
+    /// Verifies the checksum of a row of the table `regions`, and decodes the region's name and the row.
     package static func read(_ key: [UInt8], _ value: Span<UInt8>) throws(FormatError) -> (RegionID, RegionRow) {
         guard let region = RegionID(utf8: key) else { throw FormatError("the key is not a valid region name") }
         let fields = try Row.open(value, key: key, in: .regions)

@@ -9,20 +9,20 @@ package struct Removal: Sendable, Hashable {
     package enum Action: UInt8, Sendable, CaseIterable {
         case drop = 1
         case park
-        /// The entries are in another queue now.
+        /// The entries were moved to another queue.
         case move
 
         package var name: String { String(describing: self) }
     }
 
-    /// What the operator has asked for, which is the same in all transactions of an operation.
+    /// The operator's request; a large removal takes several transactions, which all carry the same request.
     package struct Intent: Sendable, Hashable {
         package var region: RegionID
         package var queue: UInt32
         package var action: Action
         /// The first and the last selected position.
         package var positions: ClosedRange<UInt64>
-        /// The queue that a move fills, in at most 255 bytes; empty for the other actions.
+        /// The name of the queue to which entries are moved, in at most 255 bytes; empty for the other actions.
         package var target: String
         package var cause: LeadCause
 

@@ -21,7 +21,7 @@ public struct ReplaySettings: Sendable, Hashable {
             case .parkKey: "parkKey"
             }
         }
-        /// The policy of that name.
+        /// Parses a policy from its ``name``; nil if the name is unknown.
         public init?(name: String) {
             guard let policy = Self.allCases.first(where: { $0.name == name }) else { return nil }
             self = policy

@@ -14,13 +14,13 @@ package struct RetainedChanges: Sendable, Hashable {
 
     /// The row's name among those of the superblock.
     package static let key = Key.text("changes")
-    /// The maximum number of changes that are kept of each kind.
+    /// The maximum number of events kept in each category: changes of primary, of region state and of configuration.
     package static let eachMax = 256
 
     /// The changes, in the order of their numbers.
     package private(set) var changes: [Change] = []
 
-    /// Who has caused the changes of the primary; stored in a row of its own.
+    /// Who requested each change of primary, and why; stored in a separate row of the superblock.
     package var causes = LeadCauses()
 
     /// The last removals of entries by operators, oldest first; stored in a row of its own.
@@ -35,7 +35,7 @@ package struct RetainedChanges: Sendable, Hashable {
         historyRows + departures.map { (key: DepartureLog.key(queue: $0.key), fields: $0.value.encoded()) }
     }
 
-    /// The same without the rows of ``departures``, which change far more often.
+    /// The superblock rows that store this value, except those of ``departures``, which change far more often.
     package var historyRows: [(key: [UInt8], fields: [UInt8])] {
         [
             (key: Self.key, fields: encoded()), (key: LeadCauses.key, fields: causes.encoded()),
@@ -43,7 +43,7 @@ package struct RetainedChanges: Sendable, Hashable {
         ].filter { !$0.fields.isEmpty }
     }
 
-    /// Adds a removal, or its entries to an earlier transaction of the same operation.
+    /// Records a removal; if it continues a recorded one with the same request, only adds to that one's entry count.
     package mutating func add(_ removal: Removal) {
         if let index = removals.lastIndex(where: { $0.intent == removal.intent }) {
             removals[index].entries &+= removal.entries
@@ -52,7 +52,9 @@ package struct RetainedChanges: Sendable, Hashable {
         }
     }
 
-    /// Merges a row of the superblock, of which the newest version wins; returns false if it is not one of ``rows``.
+    /// Loads a superblock row into this value, unless a newer version of the row has been loaded already.
+    ///
+    /// Returns false if `key` does not name one of ``rows``.
     package mutating func merge(row key: [UInt8], _ fields: Span<UInt8>) throws(FormatError) -> Bool {
         switch key {
         case Self.key:
@@ -78,9 +80,9 @@ package struct RetainedChanges: Sendable, Hashable {
         return true
     }
 
-    /// Adds an event, and deletes the oldest of its kind beyond the limit.
+    /// Adds an event, and evicts the oldest event of the same category if that now has more than ``eachMax``.
     ///
-    /// - Returns: Whether the event is kept.
+    /// - Returns: False for a `replayed` event, which is not retained.
     package mutating func add(_ event: FailoverEvent, number: UInt64) -> Bool {
         guard let kind = event.changed else { return false }
         changes.append(Change(number: number, event: event))
@@ -119,10 +121,10 @@ package struct RetainedChanges: Sendable, Hashable {
 }
 
 extension FailoverEvent {
-    /// The kinds of changes.
+    /// The categories of retained events, each with its own limit: changes of primary, region state and configuration.
     fileprivate enum Changed { case lead, state, configuration }
 
-    /// The kind of the change; nil for an event that only concerns writes.
+    /// The category in which this event is retained; nil for `replayed`, which is not retained.
     fileprivate var changed: Changed? {
         switch kind {
         case .demoted, .promoted, .switchedOver: .lead

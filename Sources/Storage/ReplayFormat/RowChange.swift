@@ -12,15 +12,15 @@ private import Bytes
 /// | 4, then that many | the value: a row with its checksum, or a complete block of a queue |
 package struct RowChange: Sendable, Hashable {
     package enum Kind: UInt8, Sendable {
-        /// Puts a pair; if the data file has one with the same key, it is replaced.
+        /// Writes a key-value pair, replacing any pair with the same key in the data file.
         case put = 1
-        /// Puts a pair whose key is not in the data file.
+        /// Inserts a key-value pair whose key is known not to be in the data file.
         case add = 2
-        /// Puts a block after all others.
+        /// Appends a block at the end of a queue's table.
         case append = 3
         /// Deletes a pair.
         case delete = 4
-        /// Deletes the first pair.
+        /// Deletes the pair with the lowest key in the table.
         case deleteFirst = 5
         /// Creates the table.
         case make = 6

@@ -3,7 +3,8 @@ internal import RegionFailover
 
 /// The rules of the format that the decoders do not enforce.
 ///
-/// For example, a decoder ignores a number whose flag is not set. A check reports it.
+/// For example, a decoder ignores an optional number whose presence flag is not set, but `holdfast check` reports it if
+/// it is not zero.
 package enum RowRules {
     /// Validates the fields of a row whose checksum is correct.
     ///
@@ -31,7 +32,8 @@ package enum RowRules {
     private static func region(_ fields: [UInt8]) throws(FormatError) {
         guard let row = try? RegionRow(decoding: fields.span) else { return }
         let reason = fields[RegionRow.reasonOffset...]
-        // The reason may end inside a character, so it cannot be encoded again without a change. It is checked below.
+        // A truncated pause reason may end inside a UTF-8 character, so it would not re-encode to the same bytes.
+        // Compare only the fields before it, with a placeholder of the same length, and validate the text separately.
         var written = row
         written.pauseReason = String(repeating: "-", count: reason.count)
         try compare(fields[..<RegionRow.reasonOffset], written.encoded()[..<RegionRow.reasonOffset], "the row")
@@ -56,7 +58,8 @@ package enum RowRules {
         guard row.reason == .damaged || row.block.isEmpty else {
             throw FormatError("a row of the table 'lost' has \(row.block.count) bytes too many")
         }
-        // A recovery records as missing all entries that no other row accounts for, whatever their positions were.
+        // A `missing` row may count more entries than it has positions, because a recovery adds to it all entries that
+        // no other row accounts for.
         guard row.reason == .missing || row.entries <= place.last - place.first + 1 else {
             throw FormatError("\(row.entries) entries do not fit in the positions \(place.first) to \(place.last)")
         }
@@ -70,11 +73,13 @@ package enum RowRules {
             guard let settings = try? ReplaySettings(decoding: fields.span) else { return }
             return try compare(fields, settings.encoded(), "the row of the replay settings")
         case UInt8(ascii: "r"):
-            // This row is decoded with its region, and has only one encoding.
+            // A region's status row needs no check here: loading the region decodes it, and it has only one valid
+            // encoding.
             if RegionID(utf8: Array(key.dropFirst())) != nil { return }
         case UInt8(ascii: "m"):
             switch ControllerRows.Name(rawValue: name) {
-            // These rows are decoded with the machine, and have only one encoding.
+            // These rows need no check here: loading the failover machine decodes them, and each has one valid
+            // encoding.
             case .epoch, .leases: return
             case .events:
                 guard try ControllerRows.number(decoding: fields.span) > 0 else {
@@ -142,7 +147,7 @@ package enum RowRules {
 
     // MARK: Bytes
 
-    /// Throws if fields differ from the encoding of their own content.
+    /// Throws if the stored `fields` differ from `written`, the result of decoding and re-encoding them.
     private static func compare(
         _ fields: some RandomAccessCollection<UInt8>,
         _ written: some RandomAccessCollection<UInt8>,

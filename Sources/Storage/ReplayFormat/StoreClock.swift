@@ -26,21 +26,21 @@ package struct StoreClock: Sendable, Hashable {
 
     /// The boot ID that ``zero`` belongs to; empty if the system does not provide one.
     package var boot: String
-    /// The store's time when that boot clock was 0.
+    /// The store's time at the moment when the machine booted, that is, the offset that is added to the boot clock.
     package var zero: Timestamp
     /// When the store's time last jumped.
     ///
-    /// The age of entries that were queued before does not include ``skipped`` and ``corrected``.
+    /// The age of entries that were queued before this jump does not include ``skipped`` and ``corrected``.
     package var changed: Timestamp
     /// The milliseconds by which the wall clock advanced across reboots and that no operator has confirmed yet.
     package var skipped: Int64 = 0
     /// The milliseconds by which the store's time was stepped to catch up with the wall clock; they never count as age.
     package var corrected: Int64 = 0
-    /// How far the store's time was behind the wall clock, as last recorded.
+    /// How many milliseconds the store's time was behind the wall clock, as last recorded.
     package var behind: Int64 = 0
-    /// Whether the time was set back since all queues were last empty.
+    /// Whether the store's time was set back since all queues were last empty.
     ///
-    /// Then an entry can have an earlier time than the entries before it.
+    /// If so, an entry can have an earlier enqueue time than the entries before it.
     package var isSetBack = false
 
     /// The clock of a new store.
@@ -53,9 +53,10 @@ package struct StoreClock: Sendable, Hashable {
     /// The store's time when the boot clock is at `elapsed`.
     package func now(_ elapsed: Int64) -> Timestamp { zero.advanced(by: elapsed) }
 
-    /// The time from which to compute the age of an entry that was queued at `time`.
+    /// The value to use as the current time when computing the age of an entry that was queued at `time`.
     ///
-    /// It excludes time that may not have passed.
+    /// If the entry may predate the last jump of the store's time, the jumps are subtracted from `now`, because that
+    /// time may not really have passed.
     package func present(for time: Timestamp, now: Timestamp) -> Timestamp {
         time < changed || isSetBack ? now.advanced(by: -skipped).advanced(by: -corrected) : now
     }
@@ -64,13 +65,13 @@ package struct StoreClock: Sendable, Hashable {
 // MARK: - Restarts and jumps
 
 extension StoreClock {
-    /// A jump of the store's time that no running clock has measured.
+    /// A forward jump of the store's time to the wall clock after a reboot, which no monotonic clock can confirm.
     package struct ClockJump: Sendable, Hashable {
         package var from: Timestamp
         package var to: Timestamp
         package var milliseconds: Int64 { to.milliseconds(since: from) }
 
-        /// Returns the adjusted end of a pause, so that the jump does not shorten the pause significantly.
+        /// Returns the deadline `end` of a replay pause, postponed so that this jump does not shorten the pause much.
         ///
         /// A jump of up to an hour leaves `end` unchanged, unless the jump alone would end the pause.
         package func moved(_ end: Timestamp) -> Timestamp {
@@ -79,7 +80,7 @@ extension StoreClock {
         }
     }
 
-    /// Smaller differences between two clocks are ignored.
+    /// One minute in milliseconds: the tolerance below which a difference between two clocks is ignored.
     package static let minute: Int64 = 60_000
     private static let hour: Int64 = 3_600_000
 
@@ -105,8 +106,8 @@ extension StoreClock {
         let from = max(stored.advanced(by: slack), known?.changed ?? stored)
         let leap = ClockJump(from: from, to: max(from, reading.wall))
         let before = known ?? StoreClock(reading)
-        // Without a boot ID, a reboot cannot be distinguished from the pause between two runs, so only a long jump
-        // counts.
+        // Without a boot ID, a reboot cannot be distinguished from a restart of the process, so only a difference of
+        // more than an hour counts as a jump.
         guard leap.milliseconds > (reading.boot == nil ? hour : 0) else {
             var clock = before
             (clock.boot, clock.zero) = (reading.boot ?? "", leap.to.advanced(by: -reading.elapsed))
@@ -118,7 +119,7 @@ extension StoreClock {
         return (clock, leap)
     }
 
-    /// The clock after its time has jumped to `now`.
+    /// Returns the clock after the store's time has jumped to `now`; `step` milliseconds are added to `corrected`.
     private func moved(
         to now: Timestamp,
         corrected step: Int64,
@@ -128,7 +129,8 @@ extension StoreClock {
         var clock = StoreClock(reading)
         (clock.zero, clock.changed) = (now.advanced(by: -reading.elapsed), now)
         guard let oldest else { return clock }
-        // If no entry is left from before the previous jump, that jump does not matter.
+        // Carry over the age adjustments of the previous jump only if entries from before that jump may still be
+        // queued.
         if oldest < changed || isSetBack { (clock.skipped, clock.corrected) = (skipped, corrected) }
         clock.isSetBack = isSetBack
         clock.corrected = clock.corrected.addingClamped(step)
@@ -158,7 +160,8 @@ extension StoreClock {
         if reading.wall > now {
             clock.corrected = corrected.addingClamped(reading.wall.milliseconds(since: now))
         } else {
-            // The time that is taken back was skipped, or the clock was set forward by mistake.
+            // The store's time moves back to the wall clock. Deduct the step first from the time that was skipped
+            // across reboots, and any remainder from the earlier forward corrections.
             clock.changed = min(changed, reading.wall)
             clock.corrected = corrected - min(corrected, max(0, now.milliseconds(since: reading.wall) - skipped))
         }

@@ -5,24 +5,24 @@ package import RegionFailover
 package struct Superblock: Sendable, Hashable {
     /// The source of the store's changes.
     package enum Mode: Sendable, Hashable {
-        /// Callers change the store.
+        /// The store is not replicated; callers change it directly.
         case local
-        /// Only the log with this identity changes the store.
+        /// The store is a replica, which changes only by applying the replicated log with the identity `cluster`.
         case replicated(cluster: [UInt8])
     }
 
     /// The version of the format; newer versions are refused.
     package var version: UInt32 = Self.currentVersion
-    /// Features that a program must know to open the store, except for ``journalFeature``.
+    /// The bit set of features that a program must support to open the store; ``journalFeature`` is added on encoding.
     package var incompatibleFeatures: UInt64 = 0
-    /// Features that a program must know to write to the store.
+    /// The bit set of features that a program must support to write to the store, but not to read it.
     package var readCompatibleFeatures: UInt64 = 0
     package var store: StoreID
     package var created: Timestamp
     package var mode: Mode = .local
     /// The number of the next new queue.
     package var nextQueue: UInt32 = 1
-    /// Whether a load into this store has not ended yet.
+    /// Whether the store is still being built, for example by a load or a restore, and so must not be opened.
     package var isIncomplete = false
     /// When the backup was made; nil if this store is not a backup.
     package var backedUp: Timestamp?
@@ -30,20 +30,19 @@ package struct Superblock: Sendable, Hashable {
     ///
     /// It is also nil if only programs that do not know the row have written to the store.
     package var clock: StoreClock?
-    /// What is known of the journal; nil if the store never had one.
+    /// The journal's identity and its last checkpointed record; nil if the store never had a journal.
     package var journal: JournalMetadata?
-    /// What is known of the regions' outboxes; nil until a `RegionService` relays a write.
+    /// The newest writes relayed from the regions' outboxes; nil until a `RegionService` relays a write.
     package var outbox: OutboxRecord?
 
     package static let currentVersion: UInt32 = 1
-    /// The incompatible feature of a store with a journal: its data file alone is incomplete.
+    /// The feature bit of a store with a journal: a program that ignored the journal would miss committed changes.
     package static let journalFeature: UInt64 = 1
-    /// The incompatible feature of a store with leases: a program that ignored them could let two regions write.
+    /// The feature bit of a store with leases: a program that ignored them could let two regions write.
     package static let leaseFeature: UInt64 = 2
-    /// The incompatible feature of write-ahead replication: a program that ignored it could bypass the log.
+    /// The feature bit of write-ahead replication: a program that ignored it could bypass the log.
     package static let walFeature: UInt64 = 4
-    /// The incompatible feature of entries that an operator has removed: older programs would report the gaps as
-    /// damage.
+    /// The feature bit of a store in which an operator removed entries: older programs would report the gaps as damage.
     package static let removalFeature: UInt64 = 8
     package static let knownIncompatibleFeatures = journalFeature | leaseFeature | walFeature | removalFeature
     package static let knownReadCompatibleFeatures: UInt64 = 0

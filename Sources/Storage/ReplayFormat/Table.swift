@@ -30,7 +30,8 @@ package enum Table: Sendable, Hashable {
         }
     }
 
-    // Each change of a table needs its name, and to build a name can take longer than the change itself.
+    // The names of the first 64 tables of each kind are cached: every change needs its table's name, and building the
+    // string can take longer than the change itself.
     private static let queueNames = (0..<64 as Range<UInt32>).map { "queue/\($0)" }
     private static let seenNames = (0..<64 as Range<UInt32>).map { "seen/\($0)" }
 
@@ -55,7 +56,8 @@ package enum Table: Sendable, Hashable {
         }
     }
 
-    /// Whether the values are rows, which ``Row`` seals with a checksum; blocks have their own checksum.
+    /// Whether the values are rows, to which ``Row`` appends a checksum; false for a queue, whose blocks have their
+    /// own.
     package var hasRows: Bool { if case .queue = self { false } else { true } }
 }
 
@@ -94,21 +96,22 @@ package enum Row {
         return JournalMetadata.tableName
     }
 
-    /// The value to store in the table with that name.
+    /// Returns `fields` followed by their checksum, which also covers `key` and the name `table`.
     static func seal(_ fields: consuming [UInt8], key: [UInt8], inTable table: String) -> [UInt8] {
         fields.append(bigEndian: checksum(table, key, fields.span))
         return fields
     }
 
-    /// The fields of a stored value.
+    /// Verifies the checksum at the end of a stored value, and returns the value without it.
     package static func open(_ value: Span<UInt8>, key: [UInt8], in table: Table) throws(FormatError) -> [UInt8] {
         let name = checksumName(of: table, key, value)
-        // For compatibility, fall back to the ordinary checksum, which some existing stores use for this row.
+        // The row of an active journal has a special checksum, but some existing stores use the ordinary one, so try
+        // both.
         if name != table.name, let fields = try? open(value, key: key, inTable: name) { return fields }
         return try open(value, key: key, inTable: table.name)
     }
 
-    /// The fields of a value of the table with that name.
+    /// Verifies a value's checksum, which also covers `key` and the name `table`, and returns the value without it.
     static func open(_ value: Span<UInt8>, key: [UInt8], inTable table: String) throws(FormatError) -> [UInt8] {
         guard value.count >= checksumSize else { throw FormatError("a row of \(value.count) bytes is too short") }
         let fields = value.extracting(..<(value.count - checksumSize))
@@ -142,7 +145,7 @@ package enum Key {
     /// Whether a key in `controller` belongs to the failover machine, and not to the replay settings of a queue.
     package static func isMachine(_ key: [UInt8]) -> Bool { key.first != UInt8(ascii: "p") }
 
-    /// The region of a key in `controller` that ``replaySettings(_:)`` made; nil for every other key.
+    /// The region whose replay settings are stored under this key of the table `controller`; nil for any other key.
     package static func replaySettingsRegion(_ key: [UInt8]) -> RegionID? {
         isMachine(key) ? nil : RegionID(utf8: Array(key.dropFirst()))
     }
@@ -162,7 +165,7 @@ package enum Key {
         }
     }
 
-    /// The key in `seen` of an origin's floor: identities below it may have been deleted.
+    /// The key in `seen` of an origin's floor: the highest identity that may have been evicted from that table.
     package static func seenFloor(_ origin: RegionID) -> [UInt8] { Array("f\(origin.rawValue)".utf8) }
 
     /// The key in `lost` of a range of positions.

@@ -30,39 +30,40 @@ package struct DatabaseCursor: Sendable, Hashable {
 package struct WALState: Sendable, Hashable {
     package static let key = Key.controller(ControllerRows.Name.wal.rawValue)
 
-    /// The store that wrote the row.
+    /// The identity of the store that wrote the row; if it is not this store's, the log must be reset.
     package var store: StoreID
     /// The ID of the log, which every reset replaces with a greater one.
     package var id: UInt64 = 0
     /// The ID that all databases of this deployment share; 0 until a new store has learned it from them.
     package var deployment: UInt64 = 0
-    /// The last entry; nil during a reset.
+    /// The position of the log's last entry; nil while the log is being reset.
     package var head: WALPosition?
-    /// The number that an append must carry.
+    /// The fencing token that an append to the log must carry to be accepted.
     ///
-    /// It grows when the primary reports a refused request, which invalidates all appends that are still in flight.
+    /// The primary increments it when it reports a write request as refused, so that an append of that request that is
+    /// still in flight cannot be accepted later.
     package var fence: UInt64 = 0
-    /// The last reported cursors: of all regions during a reset, and otherwise of those that need a resync.
+    /// The log position that each database last reported; outside a reset, only those that need a resync are listed.
     package var cursors: [RegionID: DatabaseCursor] = [:]
-    /// The regions for which the running reset does not wait.
+    /// The regions that an operator has excluded from the current reset of the log, so that it does not wait for them.
     package var skipped: Set<RegionID> = []
     /// Whether the row came from a restore, a load or a recovery, so that the log must be reset; not stored.
     package var isStale = false
 
     package init(store: StoreID) { self.store = store }
 
-    /// Whether a database belongs to another deployment, so that a reset must not take it over.
+    /// Whether the database that reported `cursor` belongs to another deployment, so that a reset must not claim it.
     package func isForeign(_ cursor: DatabaseCursor) -> Bool {
         deployment != 0 && cursor.deployment != 0 && cursor.deployment != deployment
     }
 
-    /// Those of `regions` that the running reset waits for; empty if there is no reset.
+    /// Those of `regions` whose databases the current reset of the log is waiting for; empty if there is no reset.
     package func awaited(among regions: [RegionID]) -> [RegionID] {
         guard head == nil else { return [] }
         guard !isStale else { return regions }
         let needed = regions.filter { !skipped.contains($0) }
-        // A new store claims no database until all regions have reported, so until then it waits only for the missing
-        // ones.
+        // A new store attaches no database to its log until all regions have reported their positions. Until then, list
+        // only the regions that have not reported; afterwards, those whose databases do not follow this log yet.
         let silent = needed.filter { cursors[$0] == nil }
         return deployment == 0 && !silent.isEmpty ? silent : needed.filter { cursors[$0]?.log != id }
     }
