@@ -88,6 +88,6 @@ import ToolOptions
 /// allows neither reading nor writing, so using it fails with an error.
 private func occupyStandardDescriptors() {
     let pathOnly: CInt = 0x20_0000
-    // `File` does not close a standard descriptor when it is released.
+    // Each open takes the lowest free descriptor. It stays open, because `File` never closes descriptors 0 to 2.
     while let file = try? File("/dev/null", pathOnly), file.descriptor <= 2 {}
 }

@@ -6,7 +6,7 @@ import TextFormats
 ///
 /// Only one commit is in flight at a time, so the queue and the acknowledgements keep the order of the input.
 final class AppendCommits {
-    /// The sum of all receipts for one region.
+    /// The totals of the append receipts that one region has had so far.
     struct Total: Sendable {
         var region: RegionID
         var accepted: UInt64 = 0
@@ -25,15 +25,17 @@ final class AppendCommits {
     /// The writes of one commit, with the location of each in the input.
     struct Batch: Sendable {
         var known: [OutstandingWrite] = []
-        /// Writes without an identity; a batch uses these instead of `known`.
+        /// Writes without an identity; a batch fills either this array or `known`, not both.
         var new: [NewWrite] = []
         var places: [InputPlace] = []
     }
 
-    /// The task of the running commit.
+    /// Holds the task of the commit in flight, if there is one, so that the signal handler can cancel it.
     typealias Running = Lock<Task<(receipts: [AppendReceipt], isPipeClosed: Bool), any Error>?>
 
-    /// An input object that is retained until its write is durable, with its index in the batch.
+    /// An input object that is retained until its write is durable, so that it can be saved if the commit fails.
+    ///
+    /// `index` is the write's index in its batch, and `isEntry` says whether the object is an exported queue entry.
     private typealias Kept = (index: Int, object: InputObject, isEntry: Bool)
 
     private var call: AppendCall
@@ -41,17 +43,17 @@ final class AppendCommits {
     private let running: Running
     private let onDuplicateEntry: (InputObject) -> Void
     private(set) var totals: [Total]
-    /// The next batch, and when its first write was added.
+    /// The batch that is being filled, the elapsed time in milliseconds at its first write, and its raw size.
     private var batch = Batch()
     private var begunAt: Int64 = 0
     private(set) var bytes = 0
-    /// The objects of the running or failed commit, and of the next batch.
+    /// The retained input objects of the batch in flight (or whose commit failed), and of the batch being filled.
     private var kept: (submitted: [Kept], next: [Kept]) = ([], [])
-    /// The number of writes and the location of the last one, for all submitted and for all finished commits.
+    /// How many writes have been submitted and how many committed, each with the input location of the last one.
     private var submitted: (count: UInt64, last: InputPlace?) = (0, nil)
     private var finished: (count: UInt64, last: InputPlace?) = (0, nil)
 
-    /// `onDuplicateEntry`: Called with each exported queue entry that a region has treated as a duplicate.
+    /// Creates the pipeline, which passes each exported queue entry that a region deduplicates to `onDuplicateEntry`.
     init(
         _ call: AppendCall,
         _ store: AppendStore,
@@ -67,7 +69,7 @@ final class AppendCommits {
     var ageMilliseconds: Int64 { count == 0 ? 0 : System.elapsedMilliseconds - begunAt }
     /// The number of writes in finished commits.
     var committed: UInt64 { finished.count }
-    /// The retained objects whose commit has not finished.
+    /// The retained input objects whose writes have not been committed.
     var uncommitted: [InputObject] { (kept.submitted + kept.next).map(\.object) }
     /// Whether the writes have no identity, so that a second run would queue them twice.
     private var areNew = false
@@ -82,7 +84,10 @@ final class AppendCommits {
         return "\(counted(committed, "write is", "writes are")) queued, through \(last.name.lowercased()). \(next)"
     }
 
-    /// `isEntry`: Whether the object is an exported queue entry, whose text is retained regardless of `keepsText`.
+    /// Adds a write to the batch that is being filled.
+    ///
+    /// The input `object` is retained until the commit if `keepsText` is true, or if `isEntry` says that the object is
+    /// an exported queue entry.
     func add(_ write: InputWrite, _ object: InputObject, isEntry: Bool, keepsText: Bool) {
         if count == 0 { begunAt = System.elapsedMilliseconds }
         if isEntry || keepsText { kept.next.append((count, object, isEntry)) }
@@ -103,7 +108,7 @@ final class AppendCommits {
             ? "run the input from \(first.name.lowercased()) on" : "run the same input again"
     }
 
-    /// Waits for the previous commit, then starts the commit of the batch.
+    /// Waits for the previous commit, then starts to commit the batch that has been filled, unless it is empty.
     func submit() async throws {
         try await finish()
         guard count > 0 else { return }
@@ -114,7 +119,7 @@ final class AppendCommits {
         (batch, bytes, kept) = (Batch(), 0, (kept.next, []))
     }
 
-    /// Waits for the running commit.
+    /// Waits for the commit in flight, if there is one, and adds its receipts to the totals.
     func finish() async throws {
         guard let commit = running.withLock({ $0 }) else { return }
         defer { running.withLock { $0 = nil } }
@@ -143,7 +148,7 @@ struct AppendCall: Sendable {
     /// Whether acknowledgements are printed; cleared if the reader closes the pipe, while the appends continue.
     var printsAcks: Bool
 
-    /// Appends the writes, and prints the acknowledgements at once, because the producer may be waiting for them.
+    /// Appends a batch and, with `--print-acks`, prints its receipts at once, since the producer may wait for them.
     fileprivate func commit(
         _ batch: AppendCommits.Batch,
         to store: StoreAccess
@@ -201,7 +206,7 @@ struct AppendCall: Sendable {
         return named
     }
 
-    /// A range of lines or objects, as the beginning of a sentence.
+    /// Names a range of the input at the beginning of a sentence, such as "Lines 3 to 7".
     private static func range(_ first: InputPlace, _ last: InputPlace) -> String {
         first.object == nil && last.object == nil
             ? "Lines \(first.line) to \(last.line)" : "\(first.name) to \(last.name.lowercased())"

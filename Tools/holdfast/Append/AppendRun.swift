@@ -6,7 +6,7 @@ import TextFormats
 final class AppendRun {
     typealias Outcome = (read: UInt64, malformed: UInt64, totals: [AppendCommits.Total])
 
-    /// Without `--batch`, a partial batch is committed once the input has paused this long or the batch is this old.
+    /// Without `--batch`, a partial batch is committed after 200 ms without input, or once the batch is 1000 ms old.
     private static let (pauseMilliseconds, ageMilliseconds): (Int64, Int64) = (200, 1000)
 
     private let command: Append
@@ -41,7 +41,8 @@ final class AppendRun {
     func run() async throws -> Outcome {
         let malformed: UInt64
         do {
-            // The producer may be a `drain` that holds the store open until its output is read, so only open a reader.
+            // If the input is a pipe, check the regions through a read-only view. The producer may be a `drain` of the
+            // same store, which holds the write lock until its output has been read.
             let state = isStream ? try command.argument.openReader().state() : try await store.opened().state()
             for region in command.regions { try state.check(region, command.argument.store) }
             malformed = try await appendAll()
@@ -59,7 +60,7 @@ final class AppendRun {
 
     // MARK: Reading
 
-    /// Returns the number of skipped objects.
+    /// Reads and commits the whole input, and returns the number of malformed objects that were skipped.
     private func appendAll() async throws -> UInt64 {
         var progress = Progress("writes", total: source.size)
         var skipped = try SkippedObjects(savingTo: command.rejected)
@@ -76,7 +77,7 @@ final class AppendRun {
                 }
                 guard let write = try parse(object, &skipped) else { continue }
                 units.check(write.timestamp, object)
-                // The size of a call is limited in bytes too, so a batch with large values has fewer writes.
+                // One append is also limited in bytes, so submit the batch early if this write would exceed that limit.
                 if commits.bytes + write.rawBytes > StoreLimits.callBytesMax {
                     current = object
                     try await commits.submit()
@@ -181,10 +182,10 @@ final class AppendRun {
         return interrupted ?? failure
     }
 
-    /// Throws if entries were treated as duplicates although `drain` may have removed the originals.
+    /// Throws if exported entries were ignored as duplicates by a queue from which `drain` may have removed them.
     ///
-    /// The counters are read only after the input has ended, because a `drain` that feeds the pipe removes its entries
-    /// before it closes the pipe.
+    /// The region might then never receive those writes. The queues' `drained` counters are read only after the input
+    /// has ended, because a `drain` that feeds the pipe removes its entries before it closes the pipe.
     private func checkDuplicates() throws {
         guard unqueued.count > 0 else { return }
         let queues = try? command.argument.openReader().state().queues

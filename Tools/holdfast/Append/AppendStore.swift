@@ -5,7 +5,7 @@ import Platform
 ///
 /// A connection to a service stays open, because it blocks no other process.
 final class AppendStore {
-    /// The idle time after which the store is closed, and how long its lock is held while another process waits.
+    /// How long the store stays open without input, and how long steady input may hold it while another process waits.
     private static let holdMilliseconds: Int64 = 1000
 
     private let path: StorePath
@@ -33,7 +33,7 @@ final class AppendStore {
         return hasHadTurn && DirectoryLock.hasWaiters(path.store)
     }
 
-    /// Closes the store, and gives a waiting process a moment to take it.
+    /// Closes the store, then waits up to 100 ms for a waiting process to acquire its lock.
     func handOver() async {
         await close()
         for _ in 0..<20 where DirectoryLock.hasWaiters(path.store) && (try? DirectoryLock.user(of: path.store)) == nil {

@@ -6,15 +6,15 @@ import TextFormats
 /// Successive lines with the same reason are reported together, so that a file of the wrong kind does not fill the
 /// terminal.
 struct SkippedObjects {
-    /// The file with the skipped texts, byte for byte, so that they can be corrected and appended again.
+    /// The `--rejected` file, which gets the skipped input verbatim, so that it can be corrected and appended again.
     private let rejected: File?
     private(set) var count: UInt64 = 0
-    /// The last skipped line and its reason, and the run of lines with that reason that has not been reported yet.
+    /// The reason and number of the last skipped line, and the unreported consecutive lines that share that reason.
     private var reason = ""
     private var last: UInt64 = 0
     private var unreported: ClosedRange<UInt64>?
 
-    /// Saves the texts to the file at `path`, if given; throws if the file is not empty.
+    /// Opens the `--rejected` file at `path`, if one is given; throws if the file is not empty.
     init(savingTo path: String?) throws {
         rejected = try path.map { path in try Self.saving { try File(appendingTo: path) } }
         guard let path, let rejected else { return }
@@ -38,7 +38,7 @@ struct SkippedObjects {
 
     mutating func add(_ object: InputObject, _ fault: MalformedLine) throws {
         if let rejected, !object.text.isEmpty {
-            // Write it in one system call, because the process can end at any time.
+            // Write the object and its newline in one system call, because the process can be killed at any time.
             let text = Array(object.text) + (object.hasRest ? [] : [UInt8(ascii: "\n")])
             try Self.saving { try rejected.write(text) }
         }

@@ -6,7 +6,9 @@ import TextFormats
 ///
 /// The file is created with the first object, in `TMPDIR`, or in `/var/tmp` since that survives a reboot.
 final class UnqueuedInput {
-    /// Limits on reading the rest of a pipe that carries no queue entries, since its producer may never close it.
+    /// The time and size limits on saving the rest of a pipe, whose producer may never close it.
+    ///
+    /// They do not apply while waiting for a pipe that carries exported queue entries.
     private static let (waitMilliseconds, restBytesMax): (Int64, Int64) = (2000, 64 << 20)
 
     private var file: File?
@@ -53,7 +55,8 @@ final class UnqueuedInput {
             do throws(Failure) {
                 try source.readPiece()
             } catch {
-                // An input that is not text is saved as it is.
+                // `damaged` means that the input is not text: keep reading, and save its raw bytes. Stop after any
+                // other read error.
                 if error.status != .damaged { source.truncate() }
             }
         }
@@ -84,7 +87,7 @@ final class UnqueuedInput {
         return try File("/tmp" + name, flags)
     }
 
-    /// Deletes the file, since its writes are safe elsewhere.
+    /// Deletes the file of saved input; call this only if the writes in it are safe elsewhere.
     func discard() {
         if let file { try? FileSystem.remove(file.path) }
         (file, buffer, failure, count) = (nil, [], nil, 0)
@@ -100,7 +103,7 @@ final class UnqueuedInput {
             if let failure { throw failure }
             guard let file else { return nil }
             try file.sync()
-            // A directory that cannot be read cannot be synced either.
+            // Ignore a failure to sync the directory: that needs read permission, which this user may not have.
             try? FileSystem.syncDirectory(FileSystem.parent(of: file.path))
             let rest = isTruncated ? " The input had not ended, and the rest of it was not read." : ""
             report.append(

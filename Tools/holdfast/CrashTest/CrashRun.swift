@@ -54,7 +54,7 @@ struct CrashRun {
     var place: Place? { made.last }
     var stores: UInt64 { UInt64(made.count) }
 
-    /// The counts over all stores.
+    /// The counts of acknowledged, received and otherwise removed writes, summed over all stores of the test.
     var tally: ConservationTally {
         var tally = finished
         if let verifier { tally.add(verifier.oracle.tally) }
@@ -63,7 +63,7 @@ struct CrashRun {
 
     var milliseconds: Int64 { System.elapsedMilliseconds - started }
 
-    /// Runs rounds until the end is reached, a signal arrives, or a store violates a guarantee.
+    /// Runs rounds until the round or time limit is reached, a signal arrives, or a store violates a guarantee.
     mutating func run(_ isInterrupted: () -> Bool) throws {
         defer { if reportedAt > 0 { drawProgress("") } }
         while violations.isEmpty, !isInterrupted(), !isOver {
@@ -79,7 +79,7 @@ struct CrashRun {
         return end.milliseconds.map { milliseconds >= $0 } ?? false
     }
 
-    /// Finishes the current store, if there is one, and starts the next.
+    /// Empties and verifies the current store, if there is one, then creates the directory for the next store.
     private mutating func begin() throws {
         try finishStore()
         guard violations.isEmpty else { return }
@@ -201,7 +201,7 @@ extension CrashRun {
         return printable(String(line.hasSuffix(".") ? line.dropLast() : line))
     }
 
-    /// The reason, if a full disk ended the run; nil for other errors.
+    /// The error's description if it means that the disk is full; nil for other errors.
     static func fullDisk(_ error: any Error) -> String? {
         switch error {
         case let full as FullDisk: full.reason
@@ -217,6 +217,6 @@ extension CrashRun {
         return mebibytes > free ? mebibytes - free : 1
     }
 
-    /// The space that a run needs, in MiB; a generous estimate.
+    /// A generous estimate of the disk space that a crash test needs, in MiB.
     private static let mebibytes: UInt64 = 256
 }

@@ -45,7 +45,7 @@ struct CrashTest: AsyncParsableCommand {
     @Flag(help: "Keep the stores after the test.")
     var keep = false
     @OptionGroup var format: FormatOption
-    /// The number of a worker process; set only when the subcommand starts itself as a worker.
+    /// The number of rounds before this worker process; set only when `crashtest` starts itself as a worker.
     @Option(help: .hidden) var workerLife: UInt64?
     @Flag(help: .hidden) var workerEmpties = false
 
@@ -101,7 +101,7 @@ struct CrashTest: AsyncParsableCommand {
             try FileSystem.makeDirectory(directory)
             return true
         }
-        // A new file system has this directory in its root.
+        // A new file system has `lost+found` in its root, so that entry does not make the directory non-empty.
         let lostAndFound = "lost+found"
         let names = try FileSystem.names(in: directory).filter {
             $0 != lostAndFound || !FileSystem.isDirectory("\(directory)/\($0)")
@@ -122,7 +122,7 @@ struct CrashTest: AsyncParsableCommand {
         )
     }
 
-    /// Removes only what the test created.
+    /// Removes the test's stores, and also their parent directory if `isNew` says that the test created it.
     private func remove(_ run: CrashRun, _ isNew: Bool) {
         for place in run.made {
             do throws(SystemError) {

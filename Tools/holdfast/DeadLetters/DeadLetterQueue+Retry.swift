@@ -45,8 +45,8 @@ extension DeadLetterQueue {
         func run() async throws {
             let (selection, found) = try changed.find()
             let (retried, dropped, left) = try await argument.withStore { store in
-                // The tool checks for newer writes itself, so the check also works with a service of an earlier
-                // release.
+                // `GuardedRetry` checks here whether newer writes of the same keys are queued, so that the check also
+                // works with a service of an earlier release.
                 let checked: JSONFields = ["force": store.usesSocket ? nil : true]
                 let retry = GuardedRetry(
                     region,

@@ -96,7 +96,9 @@ extension EntrySelection {
         )
     }
 
-    /// Converts the selection to the form that the store accepts; `found` holds the matching positions.
+    /// Converts the filters to the selection that the store's dead-letter commands take.
+    ///
+    /// `found`: The positions of the dead letters that match the filters.
     func letters(_ found: Set<UInt64>) -> DeadLetterSelection {
         if let key, self == Self(key: key) { return .key(key) }
         return isAll ? .all : .positions(found)

@@ -2,7 +2,7 @@ import FoundationEssentials
 import Holdfast
 import Platform
 
-/// A file of a store, and who may use it.
+/// The path, owner, group and permission bits of one file of a store.
 private struct StoreFile {
     let path: String
     let name: String
@@ -10,7 +10,7 @@ private struct StoreFile {
     let group: Int
     let mode: Int
 
-    /// Whether the owner's group can read and write it.
+    /// Whether the file's group has both read and write permission.
     var isGroupAccessible: Bool { mode & 0o060 == 0o060 }
 
     /// Reads the attributes; nil if the file does not exist or is a symbolic link.

@@ -1,11 +1,13 @@
 import Holdfast
 
 extension Diagnostics {
-    /// Compares the store's time with the machine's clock, and reports entries whose age depends on which of the two is
-    /// right.
+    /// Compares the store's time with the machine's clock, and warns if they differ by more than a minute.
+    ///
+    /// It also warns about queues whose oldest entry exceeds its age limit by the machine's clock but not by the
+    /// store's.
     mutating func checkClock(_ state: StoreState) {
         let (superblock, machine) = (state.superblock, state.machine)
-        // A replica's time comes from its log, and a backup never changes.
+        // Skip the comparison for a replica, whose time comes from its log, and for a backup, which never changes.
         guard superblock.mode == .local, superblock.backedUp == nil else {
             return note(.ok, "clock", "The last change was at \(timeText(machine.time)).")
         }

@@ -34,7 +34,8 @@ extension Diagnostics {
 
     /// Returns advice on how to run a command, which depends on which process has the store open.
     ///
-    /// `verb`: The subcommand, which precedes the store's path. `rest`: The arguments that follow the path.
+    /// `subcommand`: The words that precede the store's path.
+    /// `rest`: The arguments that follow the path.
     private func advice(_ subcommand: String, _ rest: String, _ state: StoreState) -> String {
         let command = "holdfast \(subcommand) \(shellQuoted(store)) \(rest)"
         let place = StoreLocation(store)
@@ -48,7 +49,9 @@ extension Diagnostics {
         return "Run this command, and while it waits, restart the process that has the store open: \(command) --wait 1h"
     }
 
-    /// Under write-ahead replication, checks the database's own position for missing writes, not the queue's losses.
+    /// Reports a region whose database has diverged from the write-ahead log, or is holding up a reset of that log.
+    ///
+    /// Under write-ahead replication this replaces the check of the queue's loss counters.
     private mutating func checkDatabase(_ queue: QueueStatistics, _ state: StoreState) {
         guard let problem = state.walProblem(of: queue, in: store) else { return }
         note(
@@ -123,7 +126,8 @@ extension Diagnostics {
 
     /// The regions whose queues are stalled: they have entries, but their head does not advance.
     private func standing(_ state: StoreState, _ reader: StoreReader) -> Set<RegionID> {
-        // A backup's queues are never replayed, and a stopped replica's files do not show the progress of the others.
+        // Report no stall for a backup, which is never replayed, or for a stopped replica, whose files do not show what
+        // the other replicas have delivered since.
         guard state.superblock.mode == .local || holder != nil, state.superblock.backedUp == nil else { return [] }
         let waiting = state.queues.filter { $0.entries > 0 && !$0.isPaused }
         guard holder != nil, !waiting.isEmpty else { return Set(waiting.map(\.region)) }
@@ -146,9 +150,12 @@ extension Diagnostics {
         )
     }
 
+    /// Warns that a region's queue is not being delivered, and names the most likely cause.
+    ///
     /// `error`: The error of the last send, if the store's service knows it.
     private mutating func explainStall(_ queue: QueueStatistics, _ state: StoreState, _ error: String?) {
-        // The queue of a diverged database is stalled by design, and that region has been reported already.
+        // Under write-ahead replication, nothing is delivered to a region that needs a resync, and `checkDatabase` has
+        // already reported that region.
         guard state.wal == nil || !queue.needsResync else { return }
         let waiting = counted(queue.entries, "entry waits", "entries wait")
         if queue.attempts > 0 {

@@ -4,7 +4,7 @@ import Platform
 import ToolOptions
 import Zstd
 
-/// The results of `doctor` so far.
+/// Runs the checks of `holdfast doctor` on one store, and collects their results.
 struct Diagnostics {
     enum Verdict: String {
         case ok, warn, fail
@@ -67,13 +67,13 @@ struct Diagnostics {
         note(.ok, "versions", "holdfast \(programVersion), \(libraries).")
     }
 
-    /// Runs instead of ``checkEnvironment()`` for a URL, since the files are on another machine.
+    /// Checks that the node responds; replaces ``checkEnvironment()`` for a URL, whose files are on another machine.
     mutating func checkNode() throws {
         holder = try StoreLocation(store).owner().map(Advice.owner)
         note(.ok, "node", "The node responds. To check its files and its disk, run 'holdfast doctor' on its machine.")
     }
 
-    /// Checks that the files beside the data file are regular files.
+    /// Reports `lock.mdb` or `reserve` if it is a symbolic link or a directory instead of a regular file.
     private mutating func checkStoreFiles() {
         for name in ["lock.mdb", "reserve"] {
             let file = "\(store)/\(name)"

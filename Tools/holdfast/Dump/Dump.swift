@@ -110,7 +110,9 @@ struct Dump: ParsableCommand, Interruptible {
 
     /// Returns the positions in a gap that were acknowledged after the header was read.
     ///
-    /// Throws if the counters in the header's rows do not account for the gap, because `load` restores those rows.
+    /// Throws if entries are missing without a recorded reason. Unless only entries are dumped, it also throws if
+    /// entries have left the queue other than by acknowledgement: `load` restores the counters that were read with the
+    /// header, and those would be wrong.
     private func explain(
         _ positions: ClosedRange<UInt64>,
         _ region: RegionID,
@@ -134,7 +136,9 @@ struct Dump: ParsableCommand, Interruptible {
         return left
     }
 
-    /// Describes how entries left the queue between two reads of its row, other than by acknowledgement; else nil.
+    /// Compares a region's counters at two times, and says how entries left its queue other than by acknowledgement.
+    ///
+    /// Returns nil if none did.
     private static func otherwise(_ before: RegionRow, _ now: RegionRow?) -> String? {
         guard let now = now?.counters else { return "the region was removed" }
         let before = before.counters
@@ -166,7 +170,7 @@ struct DumpPrinter {
         try print(json)
     }
 
-    /// Prints a line that is not an entry, unless only entries are wanted.
+    /// Prints the header or a table row, unless `--entries-only` is given.
     mutating func structure(_ json: JSON) throws {
         if !entriesOnly { try print(json) }
     }

@@ -8,12 +8,12 @@ import TextFormats
 struct DumpDigest {
     /// The digest of the lines as read; it matches even if the release that wrote them escaped text differently.
     private var verbatim = LineDigest()
-    /// The digest of the normalised lines; nil as long as normalising has changed none of them.
+    /// The digest of the normalised lines; nil until normalising changes a line, because it equals `verbatim` so far.
     private var restored: LineDigest?
     /// Whether the header was already in the form that `dump` prints; nil until it has been read.
     private var keepsLayout: Bool?
 
-    /// The fields of all kinds of objects, in the order in which `dump` prints them.
+    /// Maps each field name to its rank in the order in which `dump` prints the fields of an object.
     private static let ranks = Dictionary(
         uniqueKeysWithValues: zip(
             [

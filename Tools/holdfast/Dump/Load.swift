@@ -157,9 +157,9 @@ extension StoreLoader {
         try self.init(path, regions: regions)
     }
 
-    /// Adds an entry that `dump` printed on one line; returns false for anything else, including a malformed entry.
+    /// Fast path: loads `object` if it is a valid entry on a line of its own, and returns false otherwise.
     ///
-    /// `last`: The region and origin of the previous entry, which usually repeat and then need no validation.
+    /// `last`: The region and origin of the previous entry. These names usually repeat, and then need no validation.
     fileprivate func takeEntry(
         _ object: InputObject,
         _ last: inout (region: RegionID, origin: RegionID)?

@@ -80,7 +80,7 @@ struct Diff: ParsableCommand {
 
     private func isWanted(_ name: RegionID?) -> Bool { region == nil || name == region }
 
-    /// The row for a range of writes, or for other differences.
+    /// The output row for a range of differing writes (`item`), or else for the parts of the state that `names` lists.
     private func fields(_ region: RegionID?, _ item: StoreDiff.Item? = nil, differing names: [String] = []) -> [Field] {
         let (range, positions) = (item?.range, item?.positions)
         let side = item.map { $0.kind == .content ? "both" : $0.side.name }

@@ -28,7 +28,7 @@ struct DiffSummary {
 
     mutating func add(_ state: StoreDiff.State) { states.append(state) }
 
-    /// The summary in sentences.
+    /// The summary as one sentence for each kind of difference, wrapped to the terminal's width.
     var lines: [String] {
         let others = states.map { "\($0.region?.rawValue ?? "The deployment"): the state differs in \($0.names.text)." }
         return (sums.map { "\($0.region): \(sentence($0))." } + others).flatMap {

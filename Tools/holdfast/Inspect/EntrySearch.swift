@@ -68,7 +68,8 @@ struct EntrySearch {
         }
         while true {
             let before = try state()
-            // Without this, a write that is appended during the search would seem to have left the queue.
+            // Fail before the scan if the queue has never accepted the write. Otherwise a write that is appended during
+            // the scan would be found neither in the queue nor as a dead letter, and be reported as gone.
             guard before.fate != .neverQueued else {
                 throw failure(.neverQueued, "\(subject) \(before.fate.text).", nil)
             }
@@ -106,7 +107,7 @@ struct EntrySearch {
 }
 
 extension WriteFate {
-    /// The fate as the predicate of a sentence.
+    /// What happened to the write, as words that follow its name in an error message, such as "was never queued".
     fileprivate var text: String {
         switch self {
         case .delivered: "was delivered: the region has acknowledged it"

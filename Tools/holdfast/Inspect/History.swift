@@ -28,7 +28,7 @@ struct History: ParsableCommand {
     func run() throws {
         let reader = try argument.openReader()
         let entries = try reader.withSnapshot { (view) throws(HoldfastError) in try view.historyEntries() }
-        // A removed region still has its events.
+        // The history keeps the events of removed regions, so `--region` may name those regions too.
         if !regions.names.isEmpty {
             try regions.check(try reader.regions() + entries.compactMap(\.region), argument.store)
         }

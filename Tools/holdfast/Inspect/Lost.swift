@@ -44,7 +44,8 @@ struct Lost: ParsableCommand {
             }
             return printer.count < limit ?? .max
         }
-        // A removed region can have rows, so a region is unknown only if it has none.
+        // A removed region can still have records of lost entries, so check that the region exists only if none were
+        // listed. `withSnapshot(at:)` throws for an unknown region.
         if let region, printer.count == 0 { try reader.withSnapshot(at: region) { _, _ in } }
         try printer.end(empty: printer.count == 0 ? emptyText(reader) : "")
         if let damaged {
@@ -56,7 +57,9 @@ struct Lost: ParsableCommand {
         }
     }
 
-    /// A restored store has no record of the writes that were accepted after its backup, so it cannot list them.
+    /// The message for an empty list, which warns if a region needs a resync although no loss is recorded.
+    ///
+    /// That happens in a restored store, which has no record of the writes that were accepted after its backup.
     private func emptyText(_ reader: StoreReader) -> String {
         let rows = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
         let marked = (rows ?? []).filter { $1.needsResync && $0 == region ?? $0 }.map { "'\($0.0)'" }

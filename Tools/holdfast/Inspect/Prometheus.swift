@@ -2,7 +2,7 @@ import Holdfast
 import TextFormats
 import ToolOptions
 
-/// The metrics that only the tool reports, because they describe the store from outside.
+/// The metrics that the tool adds to the library's queue metrics, about the store, its primary and its data file.
 enum ToolMetricName: String, CaseIterable {
     case storeInfo = "holdfast_store_info"
     case storeOpen = "holdfast_store_open"
@@ -35,7 +35,7 @@ struct StoreExposition {
     var fileBytes: UInt64
     var isOpen: Bool
 
-    /// The metrics in the Prometheus text format; the same for the same store at the same time.
+    /// The metrics in the Prometheus text format, which depends only on the store's state and the current time.
     var text: String {
         var exposition = Exposition()
         metrics.add(to: &exposition, state.machine.regions, now: state.now)

@@ -6,7 +6,7 @@ import TextFormats
 /// A concurrent writer can merge adjacent blocks between two transactions. The scans therefore track positions rather
 /// than blocks, and leave out the entries of a merged block that they have already returned.
 final class QueueReader {
-    /// The entries of a block, damage, or a gap.
+    /// One result of a scan: the entries of a block, a block that cannot be read, or positions without a block.
     enum Block {
         case entries(QueueEntries)
         case damaged(position: UInt64, reason: String)
@@ -16,7 +16,7 @@ final class QueueReader {
 
     private let reader: StoreReader
     let region: RegionID
-    /// The region's row when the reader was created.
+    /// The region's metadata row, with its positions and counters, as it was when the reader was created.
     let row: RegionRow
     private let queue: UInt32
     private var knownGaps: QueueGaps?
@@ -24,13 +24,17 @@ final class QueueReader {
     let head: UInt64
     /// The position after the last queued entry.
     let end: UInt64
-    /// The first block at or after ``end``; set only if the region's row is older than its queue.
+    /// The position of the first block stored at or after ``end``; nil in an undamaged store.
+    ///
+    /// Such a block means that the region's metadata row is older than the blocks of its queue.
     let beyond: UInt64?
 
-    /// The initial number of positions that one step of a backward scan covers.
+    /// How many positions a backward scan searches for blocks at a time; it doubles this where it finds none.
     private static let initialScanWidth: UInt64 = 4096
 
-    /// `beyond`: The first block at or after the end of the queue, from the transaction that read `row`.
+    /// Creates a reader for the queue that the region's metadata `row` describes.
+    ///
+    /// `beyond`: The position of the first block at or after the queue's end, read in the same transaction as `row`.
     init(_ reader: StoreReader, _ region: RegionID, _ row: RegionRow, beyond: UInt64?) {
         self.reader = reader
         self.region = region
@@ -55,8 +59,9 @@ final class QueueReader {
     /// The error for a block after the end of the queue; nil if there is no such block.
     func failureBeyond(_ store: String) -> Failure? { beyond.map { .beyond(region, end: end, block: $0, store) } }
 
-    /// Calls `body` with each block that can hold a position of `range`, and each gap in it, in order, until it returns
-    /// false.
+    /// Calls `body` with the blocks and the gaps of `range` in ascending order, until `body` returns false.
+    ///
+    /// A block may also contain entries outside `range`.
     func forward(_ range: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws {
         var key = Self.earliestKey(of: range.lowerBound)
         // The next expected position; nil after a damaged block, because its end is unknown.
@@ -105,14 +110,14 @@ final class QueueReader {
                         let behind = max(range.lowerBound, (entries.isEmpty ? position : entries.lastPosition) + 1)
                         if behind < visited, try !body(.gap(behind...(visited - 1))) { return }
                     }
-                    // The end of a damaged block is unknown.
+                    // Record only where the block starts, because the last position of a damaged block is unknown.
                     visited = min(visited, max(range.lowerBound, position))
                     guard try body(block) else { return }
                 }
             }
             guard start > lowest else { break }
             end = start - 1
-            // Double the step where no block was found, because a lost range can be long.
+            // If this window of positions had no block, double the next one, because a gap can be very long.
             if positions.isEmpty { width = width.multipliedReportingOverflow(by: 2).overflow ? width : width * 2 }
         }
         if visited > range.lowerBound { _ = try body(.gap(range.lowerBound...(visited - 1))) }
@@ -150,8 +155,9 @@ final class QueueReader {
         return found
     }
 
-    /// The first key at which the block with `position` can be stored: a block has at most `FrameContent.entriesMax`
-    /// entries.
+    /// The lowest position at which a block that contains `position` can start.
+    ///
+    /// A block is keyed by its first position, and has at most `FrameContent.entriesMax` entries.
     private static func earliestKey(of position: UInt64) -> UInt64 {
         let before = UInt64(FrameContent.entriesMax - 1)
         return position > before ? position - before : 0
@@ -159,7 +165,8 @@ final class QueueReader {
 
     private typealias Found = (position: UInt64, stored: Result<VerifiedBlock, FormatError>)
 
-    /// The blocks that begin within a range, up to the byte limit of one transaction.
+    /// Reads the blocks that begin in `start...end`; `isComplete` is false if the transaction's byte limit cut it
+    /// short.
     private func readBlocks(
         from start: UInt64,
         through end: UInt64
@@ -196,7 +203,7 @@ final class QueueReader {
         }
     }
 
-    /// `first`, `end`: Only the entries in this range are returned.
+    /// Decodes a stored block, and returns its entries at the positions `first..<end`, or the reason why it is damaged.
     private func read(
         _ position: UInt64,
         _ stored: Result<VerifiedBlock, FormatError>,
@@ -241,6 +248,6 @@ extension Failure {
 }
 
 extension ClosedRange<UInt64> {
-    /// A range of positions of a region.
+    /// This range of positions as a JSON object with the fields `region`, `first` and `last`.
     func json(_ region: RegionID) -> JSON { .object([("region", region.json)] + members) }
 }

@@ -6,7 +6,7 @@ import TextFormats
 ///
 /// The store can be in use. Entries that are appended after the scan was created are not read.
 struct QueueScan {
-    /// The store's time.
+    /// The store's time when the scan was created, against which ages and relative times are computed.
     let now: Timestamp
     let queues: [QueueReader]
     private let store: String
@@ -14,7 +14,7 @@ struct QueueScan {
 
     init(_ reader: StoreReader, _ store: String) throws(HoldfastError) {
         let (now, rows) = try reader.withSnapshot { (view) throws(HoldfastError) in
-            // Entries can be read even if the controller's rows are damaged.
+            // Fall back to time 0 if the failover state is damaged, so that the entries can still be read.
             let stored = (try? view.machine().time) ?? Timestamp(milliseconds: 0)
             var rows: [(region: RegionID, row: RegionRow, beyond: UInt64?)] = []
             for (region, row) in try view.regionRows() { rows.append((region, row, try view.blockBeyond(row))) }
@@ -79,7 +79,7 @@ struct QueueScan {
         var blocks: [(region: RegionID, position: UInt64, reason: String)] = []
         var missing: [(region: RegionID, range: ClosedRange<UInt64>)] = []
         var missingMore = 0
-        /// A region whose row is older than its queue.
+        /// The error for the first queue that has a block beyond the end that its metadata row records.
         var beyond: Failure?
 
         /// The maximum number of blocks and ranges that the error lists; all blocks are counted.

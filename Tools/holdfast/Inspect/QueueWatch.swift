@@ -12,7 +12,7 @@ struct QueueWatch {
     let count: Int?
     let style: Style
 
-    /// The last sample, and the messages about it.
+    /// The last successful sample of the queues, the notice to show with it, and the error if the last poll failed.
     private struct State {
         var sight: QueuesSample?
         var note: String?
@@ -21,7 +21,7 @@ struct QueueWatch {
         var hasNewMessage = false
     }
 
-    /// Polls until the user quits, or `count` is reached.
+    /// Polls until the user quits, or `count` polls have been made.
     ///
     /// Throws if the first poll fails. After a later failure, polling continues until the store can be read again.
     func run() throws {
@@ -124,7 +124,7 @@ struct QueueWatch {
             try output.flush()
         }
         func show() throws {
-            // Without line wrapping, so that a narrow window cuts the lines off.
+            // Clear the screen and turn line wrapping off, so that a narrow window truncates long lines.
             output.text("\u{1B}[H\u{1B}[2J\u{1B}[?7l")
             try table(state, rows: File.standardOutput.terminalSize?.rows ?? 24, to: output)
             output.text("Press q or Ctrl-C to quit.\u{1B}[?7h")
@@ -166,7 +166,7 @@ struct QueueWatch {
         System.end(bySignal: ending)
     }
 
-    /// Prints the last sample as a table of at most `rows` lines, with one line left for a hint.
+    /// Prints the last sample as a table that fits in `rows` lines, leaving one line for the hint on how to quit.
     private func table(_ state: State, rows: Int, to output: Output) throws {
         guard let sight = state.sight else { return }
         let snapshot = sight.snapshot
@@ -202,7 +202,7 @@ struct QueueWatch {
         ]
     }
 
-    /// When the next poll is due; missed polls are skipped.
+    /// The monotonic time in nanoseconds of the poll after the one at `due`; missed polls are skipped.
     private func next(_ due: UInt64) -> UInt64 {
         let interval = UInt64(intervalMilliseconds) * 1_000_000
         return max(due + interval, System.monotonicNanoseconds)

@@ -11,12 +11,11 @@ struct QueuesSnapshot: Sendable {
     var time: Timestamp
     /// When the queues were read, on a monotonic clock.
     var nanoseconds: UInt64
-    /// Sorted by the bytes of the region's name.
+    /// The statistics of each queue, sorted bytewise by the region's name.
     var queues: [QueueStatistics]
     /// The states of the regions that are not healthy.
     var states: [RegionID: RegionState] = [:]
-    /// The position of the first block at or after the recorded end of a queue, for each region whose row is older than
-    /// its queue.
+    /// For each damaged queue that has blocks beyond the end in its metadata row, the position of the first such block.
     var beyond: [RegionID: UInt64] = [:]
 
     /// The error of the last send, for each region to which the store's service cannot send.
@@ -61,7 +60,7 @@ extension QueuesSnapshot {
         }
     }
 
-    /// The error for a region whose row is older than its queue; nil if no region has this damage.
+    /// The error for the first queue with a block beyond the end in its metadata row; nil if no queue has this damage.
     func damage(_ store: String) -> Failure? {
         for queue in queues {
             guard let block = beyond[queue.region] else { continue }
@@ -73,9 +72,9 @@ extension QueuesSnapshot {
 
 /// How fast a queue fills and empties between two samples, in entries per second.
 struct QueueRate: Sendable, Hashable {
-    /// Entries that were accepted.
+    /// The number of entries accepted into the queue per second.
     var incoming: Double
-    /// Entries that were acknowledged or drained.
+    /// The number of entries acknowledged or drained per second.
     var outgoing: Double
 }
 
@@ -104,7 +103,7 @@ enum QueueForecast: Sendable, Hashable {
     case empty, grows, stands
     case drained(seconds: Double)
 
-    /// A word, or the time until the queue is empty.
+    /// The text for the `left` column of `queues --watch`: the time until the queue is empty, or a word for its trend.
     var text: String {
         switch self {
         case .empty: "-"
@@ -118,9 +117,9 @@ enum QueueForecast: Sendable, Hashable {
 /// A snapshot of the queues, with the rates since the previous one.
 struct QueuesSample: Sendable {
     var snapshot: QueuesSnapshot
-    /// The rates by region.
+    /// The arrival and departure rates of each region's queue since the previous snapshot.
     ///
-    /// A region has none if the previous snapshot did not include it.
+    /// A region is absent if the previous snapshot did not include it.
     var rates: [RegionID: QueueRate] = [:]
 
     init(_ snapshot: QueuesSnapshot, after before: QueuesSnapshot? = nil) {
@@ -140,9 +139,9 @@ extension QueueStatistics {
         oldestEnqueuedAt.map { max(0, now.milliseconds(since: $0)) }
     }
 
-    /// The numbers as `queues` and `snapshot` print them.
+    /// The queue's statistics as the output fields of `holdfast queues` and `holdfast snapshot`.
     ///
-    /// `isWide`: Whether a table shows all of them. Otherwise the table fits into 80 columns with ordinary numbers.
+    /// `isWide`: Whether a table shows all fields. Otherwise it shows only those that typically fit into 80 columns.
     func fields(now: Timestamp, isWide: Bool = false, hasLimits: Bool = false) -> [Field] {
         let (oldest, use) = (oldestMilliseconds(now: now), limitUse(at: now))
         let hasLimit = limits.entriesMax != nil || limits.bytesMax != nil || limits.ageMaxMilliseconds != nil
@@ -178,7 +177,7 @@ extension QueueStatistics {
         return "\(region): paused\(why), until \(pausedUntil.map(timeText) ?? "it is resumed")"
     }
 
-    /// The problems `paused` and `needsResync`, as they are named in JSON.
+    /// The names of the flags `paused` and `needsResync`, each only if it is set for this queue.
     var flags: [String] { (isPaused ? ["paused"] : []) + (needsResync ? ["needsResync"] : []) }
 
     /// All problems, including dead letters and full limits, as short labels; the most urgent first.

@@ -17,7 +17,7 @@ struct Snapshot: ParsableCommand {
     )
 
     @OptionGroup var argument: StorePath
-    /// Accepted for consistency with the other subcommands; it only selects the format of errors.
+    /// `--format` is accepted for consistency with the other subcommands, but selects only the format of errors.
     @Option(help: .hidden)
     var format: Format?
 

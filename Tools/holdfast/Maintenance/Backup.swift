@@ -50,7 +50,7 @@ struct Backup: ParsableCommand, Interruptible {
         try staleness?.throwIfTemporary("The backup")
     }
 
-    /// Downloads the node's backup next to the destination, then backs that up as usual, which verifies it.
+    /// Downloads the node's data file to a scratch directory beside `--to`, then makes a verified backup of that copy.
     private func download() throws {
         try checkNewDirectory(to)
         let scratch = FileSystem.parent(of: to) + "/holdfast-download-\(UInt32.random(in: 0...(.max)))"

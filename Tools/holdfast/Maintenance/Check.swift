@@ -50,7 +50,7 @@ struct Check: ParsableCommand {
     /// The maximum number of findings of one kind in a table, since a truncated file has one per missing page.
     private static let findingsPerKindMax = 5
 
-    /// The first findings of each kind, followed by the number of the others.
+    /// Keeps the first few findings of each kind, and replaces the rest of that kind with one row that counts them.
     private static func firstOfEach(_ findings: [StoreCheck.Finding]) -> [StoreCheck.Finding] {
         let kinds = Dictionary(grouping: findings.indices) { "\(findings[$0].code) \(findings[$0].table)" }.values
         let shown = kinds.flatMap { kind -> [(Int, StoreCheck.Finding)] in

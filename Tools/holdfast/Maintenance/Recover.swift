@@ -132,7 +132,7 @@ struct Recover: ParsableCommand, Interruptible {
 /// The option `--queue`: a queue of the damaged store, and its region.
 struct QueueOwner: Sendable {
     let queue: UInt32
-    /// Nil for a queue without a region.
+    /// The region that the queue belongs to; nil for `none`, which discards the queue.
     let region: RegionID?
 
     init(_ text: String) throws {

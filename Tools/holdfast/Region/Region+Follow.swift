@@ -137,7 +137,7 @@ extension Region {
 
 /// Reports on standard error when the service that `region follow` polls becomes unavailable, and when it returns.
 private struct ServiceState {
-    /// Whether there should be a service; a standalone store can also be used without one.
+    /// Whether a missing service deserves a warning: true for a replica or a URL, or once a service has responded.
     var isExpected: Bool
     private var isStale = false
 

@@ -108,7 +108,7 @@ extension Region {
                 try format.forObject.printPlan("set the limits", fields, dropping: drops)
                 return false
             }
-            // Set the region's limits first, because they can be refused.
+            // Set the region's limits before the total limits, so that nothing has changed if the store refuses them.
             for (region, limits) in wanted { try await store.execute(.setLimits(region, limits)) }
             if setsTotal { try await store.execute(.setTotalLimits(total)) }
             // Start with the queue that has the most to drop, since the others may then fit within the total limits.

@@ -53,7 +53,8 @@ extension Region {
         /// Converts the end of the pause to the store's clock, which reads `now`; nil for an indefinite pause.
         private func end(_ now: Timestamp) throws -> Timestamp? {
             if let length { return now.advanced(by: Int64(clamping: length.milliseconds)) }
-            // A time on the command line is in the machine's wall-clock time.
+            // `--until` is in the machine's wall-clock time. If the store's clock differs from that by more than a
+            // minute, the end of the pause is shifted by the difference below.
             let wall = Timestamp(milliseconds: SystemTime().wallMilliseconds)
             let end = until?.after(wall) ?? untilMs.map { Timestamp(milliseconds: $0) }
             guard let end else { return nil }
@@ -66,7 +67,7 @@ extension Region {
             return ahead.magnitude > 60_000 ? end.advanced(by: ahead) : end
         }
 
-        /// The new reason and end of the pause, and those that they replaced.
+        /// The output fields for the new pause's reason and end, and for the earlier pause if it replaced one.
         private static func fields(_ before: QueueStatistics, _ after: QueueStatistics) -> [Field] {
             let reason = after.pauseReason
             let fields = [

@@ -42,9 +42,9 @@ extension Region {
 }
 
 extension FailoverPlan {
-    /// The command that performs the failover, or else the heartbeat that would make a silent region eligible.
+    /// The command line to suggest next: the failover, or else a heartbeat that would make a silent region eligible.
     ///
-    /// It is nil if no region can be promoted.
+    /// Returns nil if no region can be promoted even after a heartbeat.
     func next(_ store: String) -> String? {
         let store = shellQuoted(store)
         if successor != nil { return "holdfast region fail \(store) --region \(actingPrimary) --if-epoch \(epoch)" }

@@ -88,7 +88,7 @@ extension Region {
             throw ValidationError("\(name) must be \(words ?? "\(range.lowerBound) to \(range.upperBound)").")
         }
 
-        /// Refuses a base above the maximum, even if one of them was set earlier.
+        /// Throws if setting `--backoff-base` or `--backoff-max` would leave the base delay above the maximum delay.
         private func checkBackoff(_ settings: ReplaySettings) throws {
             guard backoffBase != nil || backoffMax != nil,
                 settings.backoffBaseMilliseconds > settings.backoffMaxMilliseconds

@@ -25,9 +25,9 @@ struct Region: ParsableCommand {
 
         var region: RegionID { named.name }
 
-        /// Runs a command of the controller, and prints its events and the region's new state.
+        /// Runs `body` to change the store, and prints the events that it returns and the region's new role and state.
         ///
-        /// `more`: Additional fields to print.
+        /// `body` can add further output fields to `more`.
         func change(
             _ body: (StoreAccess, _ more: inout [Field]) async throws -> [FailoverEvent]
         ) async throws {
@@ -57,7 +57,8 @@ struct Region: ParsableCommand {
             }
             let pending = promotion.pending
             let waited = pending.entries > 0 ? ", the oldest for \(durationText(pending.oldestMilliseconds))" : ""
-            // Print the commands for the dead letters, because replay does not send anything to the acting primary.
+            // The arguments for the suggested `dlq` commands. The new primary's dead letters need an operator's
+            // attention, because replay sends nothing to the acting primary.
             let rest = "\(shellQuoted(argument.store)) --region \(promotion.promoted)"
             var fields = [
                 Field("failed", promotion.failed, as: "before"),

@@ -7,20 +7,22 @@ import TextFormats
 /// Moves the entries of one queue to another, so that a crash at any moment neither loses nor duplicates a write.
 ///
 /// Each batch is appended to the target before it is removed from the source, and the target deduplicates by identity,
-/// so repeating a batch is idempotent. That deduplication is also the danger: if the target had accepted an identity
-/// *before the move*, it ignores a write that it may no longer hold. So the move first verifies that there is no such
-/// write, and records the last verified position in the source's history. A repeated move trusts that record, and so
-/// does not mistake its own earlier appends for such writes.
+/// so repeating a batch is idempotent. Deduplication can also lose a write: if the target accepted the write's identity
+/// *before the move*, it ignores the write even if it no longer holds it. The move therefore first verifies that the
+/// source has no such write, and records the last verified position in the source's history. A repeated move skips the
+/// check up to that position, so it does not mistake its own earlier appends for such writes.
 struct QueueMove {
     let source: QueueReader
     let target: QueueReader
     private(set) var tally = Tally()
-    /// The writes that the target would ignore without holding them, and the position of the first one.
+    /// The number of writes that the target would ignore as duplicates although it no longer holds them.
+    ///
+    /// `first` is the position of the first such write in the source queue.
     private(set) var accepted: (entries: UInt64, first: UInt64) = (0, 0)
 
     private let scan: QueueScan
     private let intent: Removal.Intent
-    /// The origin of new identities; nil if the writes keep theirs.
+    /// The origin that `--as-new` gives to the moved writes; nil if the writes keep their identities.
     private let newOrigin: RegionID?
 
     private static let (batchEntriesMax, batchBytesMax) = (16_384, 4 << 20)
@@ -48,7 +50,8 @@ struct QueueMove {
         var targetScan = try QueueScan(there, to.store)
         scan = try QueueScan(here, from.store)
         (source, target) = (try scan.queue(of: region), try targetScan.queue(of: targetRegion))
-        // The position is the new sequence, so a repeated move gives each write the same identity.
+        // With `--as-new`, the origin names the source queue and the sequence number is the entry's position, so a
+        // repeated move gives each write the same identity again.
         newOrigin = asNew ? try RegionID("\(own.store).m\(source.row.number)") : nil
         intent = Removal.Intent(
             .move,
@@ -76,7 +79,8 @@ struct QueueMove {
                 added.add(entry.write.rawBytes)
             } else if entry.position > verified {
                 held = try held ?? heldIdentities(there, &targetScan)
-                // The append compares a write with the one that the target holds, and refuses a different one.
+                // A duplicate that the target still holds is safe: the append compares the contents, and fails if they
+                // differ. Count only the duplicates that the target no longer holds.
                 if held?.contains(identity) != true {
                     accepted = (accepted.entries + 1, accepted.entries == 0 ? entry.position : accepted.first)
                 }
@@ -102,7 +106,9 @@ struct QueueMove {
         return held
     }
 
-    /// Refuses a target that may drop its oldest entries to make room; one that rejects writes loses nothing.
+    /// Throws if the target may drop its oldest entries to make room for the `added` writes.
+    ///
+    /// A target that rejects writes when it is full needs no check, because it loses nothing.
     private func checkRoom(for added: Tally, _ reader: StoreReader) throws {
         let (row, limits) = (target.row, target.row.limits)
         guard limits.overflow == .dropOldest, added.entries > 0 else { return }
@@ -128,7 +134,7 @@ struct QueueMove {
         return write
     }
 
-    /// Moves the examined entries; returns how many were removed from the source, and how many were duplicates.
+    /// Moves the entries; returns how many were removed from the source, and how many the target ignored as duplicates.
     func run(from: StoreAccess, to: StoreAccess) async throws -> (moved: UInt64, duplicates: UInt64) {
         var (scan, rest, moved, duplicates) = (scan, EntrySelection(), UInt64(0), UInt64(0))
         guard tally.entries > 0 else { return (0, 0) }

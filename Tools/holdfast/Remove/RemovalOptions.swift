@@ -32,17 +32,17 @@ struct RemovalOptions: ParsableArguments {
         yes ? "Each selected entry is either removed or still queued. Run the command again to remove the rest." : nil
     }
 
-    /// What a selection contains.
+    /// The count, size and positions of the queued entries that match the filters.
     private struct Found {
         var tally = Tally()
-        /// The first ranges of positions.
+        /// The matching positions as ranges, of which only the first `rangesListed` are kept.
         var ranges: [ClosedRange<UInt64>] = []
         var last: UInt64 = 0
     }
 
     /// The maximum number of ranges that a plan lists in JSON.
     private static let rangesListed = 1000
-    /// How many removal steps one scan prepares, because each read of the queue fetches many blocks.
+    /// How many removal transactions one scan of the queue prepares; a scan for each would reread the same blocks.
     private static let stepsAhead = 64
 
     func run(_ action: Removal.Action) async throws {
@@ -53,7 +53,8 @@ struct RemovalOptions: ParsableArguments {
         var selection = try filter.selection(at: scan.now)
         let found = try find(selection, queue, &scan)
         let warning = try inFlightWarning(queue, argument.path)
-        // Bound the selection, so that entries appended after the plan was printed are not removed unseen.
+        // End the selection at the last match, so that neither this run nor the command that the plan suggests removes
+        // entries that are appended later.
         if selection.positions.isEmpty, found.last > 0 { selection.to = found.last }
         guard yes else { return try printPlan(action, selection, found, warning) }
         let (removed, left) = try await argument.withStore { store in
@@ -127,7 +128,7 @@ struct RemovalOptions: ParsableArguments {
         async throws -> UInt64
     {
         guard let first = found.ranges.first?.lowerBound else { return 0 }
-        // The store may have been replaced while this process waited for it.
+        // Scan again: the store may have been replaced while this process waited for its lock.
         var scan = try QueueScan(try StoreLocation(argument.path.given).openReader(), argument.store)
         let queue = try scan.queue(of: region)
         let cause = LeadCause(by: "", reason: cause.reason ?? "")

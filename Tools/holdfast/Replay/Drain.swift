@@ -88,7 +88,7 @@ struct Drain: AsyncParsableCommand {
         try signals.check()
     }
 
-    /// Prints the entries of one step, and removes them from the queue.
+    /// Prints one batch of entries from the head of the queue, and then removes them from the queue.
     ///
     /// If only some of them could be written safely, this removes those and then throws.
     private func take(
@@ -114,7 +114,7 @@ struct Drain: AsyncParsableCommand {
         if let failure { throw telling(failure, signals.account) }
     }
 
-    /// Prints entries; returns how many of them are safe in the output, and the error that stopped the others.
+    /// Prints entries; returns how many were synced to disk or read from the pipe, and the error that stopped the rest.
     private func print(
         _ entries: QueueEntries,
         _ printer: ListPrinter,
@@ -134,8 +134,8 @@ struct Drain: AsyncParsableCommand {
         do {
             let isOnDisk = try output.settle()
             guard failure != nil else { return (entries.count, nil) }
-            // On a full disk, all lines before the truncated one are complete. An incomplete table or JSON array cannot
-            // be used.
+            // After a failed write, as on a full disk, the complete lines of a synced JSON lines file still count as
+            // safe. An incomplete table or JSON array cannot be used, so none of its entries count.
             let isLines = (format ?? .jsonl) == .jsonl
             return (isOnDisk && isLines ? ends.prefix { $0 <= output.taken }.count : 0, failure)
         } catch {
@@ -143,7 +143,7 @@ struct Drain: AsyncParsableCommand {
         }
     }
 
-    /// Reports entries found damaged or missing since the count was `known`; returns the current count.
+    /// Warns if the queue's count of damaged or missing entries has grown beyond `known`, and returns the count.
     private func reportLostEntries(_ store: StoreAccess, since known: UInt64) async throws -> UInt64 {
         let lost = try await store.statistics(of: region).lost
         if lost > known {
@@ -196,7 +196,7 @@ struct DrainProgress: Sendable {
     /// Positions that are still queued, and may have been printed.
     var printing: ClosedRange<UInt64>?
 
-    /// The state as text, to follow a colon.
+    /// Says how many entries were removed and how many stay queued; the text follows a colon in an error message.
     var sentence: String {
         let taken =
             entries == 0

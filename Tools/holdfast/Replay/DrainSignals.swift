@@ -44,7 +44,7 @@ final class DrainSignals: Sendable {
     /// Whether a signal has arrived, after which no more entries are printed.
     var hasCome: Bool { state.withLock { $0.first != nil } }
 
-    /// The entries that have left the queue so far, and those that have not.
+    /// The drain's progress: how many entries have been removed, and how many are still queued.
     var account: DrainProgress { state.withLock { $0.account } }
 
     func begin(queued: UInt64) { state.withLock { $0.account.queued = queued } }
@@ -69,7 +69,7 @@ final class DrainSignals: Sendable {
         }
     }
 
-    /// Records that the removal has ended, with or without success.
+    /// Records that the removal has succeeded or failed, and exits if a second signal arrived in the meantime.
     func ended() {
         state.withLock { state in
             state.isTaking = false

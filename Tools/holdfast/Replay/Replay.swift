@@ -112,7 +112,7 @@ struct Replay: AsyncParsableCommand {
     func run() async throws {
         // From here on, signals do not end the process; `ReplayRun` handles them.
         let signals = await Signals([SIGINT, SIGTERM])
-        // Check the files first, so that an invalid one is reported before anything else happens.
+        // Read the header and TLS files first, so that an invalid one is reported before the store is opened.
         for name in try transport.checkFiles() {
             errorOutput("The header '\(printable(name))' is not sent as given: 'holdfast replay' sets it itself.")
         }
@@ -170,7 +170,7 @@ struct Replay: AsyncParsableCommand {
         throw failure
     }
 
-    /// The failure for an outcome; nil for a success.
+    /// The error to exit with, given why the replay ended and how many entries are `left`; nil if it succeeded.
     private func failure(of end: ReplayRun.End, left: UInt64) -> Failure? {
         let store = shellQuoted(argument.store)
         switch end {

@@ -76,7 +76,7 @@ final class ReplayReceiver: Sendable {
     private let asJSON: Bool
     private let environment = ProcessInfo.processInfo.environment
     private let state: Lock<State>
-    /// Whether a command is running.
+    /// Whether an `--exec` command is running.
     private let isCommanding = Lock(false)
 
     init(
@@ -98,7 +98,7 @@ final class ReplayReceiver: Sendable {
     /// Whether a send failed because the reader of standard output has closed it.
     var isOutputClosed: Bool { state.withLock(\.isOutputClosed) }
 
-    /// Why sending has stopped; nil while the address is correct.
+    /// Why sending has stopped, if the region's server has responded with a redirect; otherwise nil.
     var misdirected: String? { state.withLock(\.misdirected) }
 
     func endProgress() { state.withLock { $0.progress?.end() } }
@@ -116,7 +116,8 @@ final class ReplayReceiver: Sendable {
 
     /// Runs a send, and counts and reports its result.
     ///
-    /// `isPipelined`: Whether the batch follows one in flight, whose failure cancels this send.
+    /// `isPipelined`: Whether the batch was sent while an earlier one was in flight. A failure of the earlier batch
+    /// cancels this send, and that cancellation is not counted as another failure.
     private func record(_ batch: ReplayBatch, isPipelined: Bool = false, _ send: () async throws -> Void) async throws {
         if isOutputClosed { throw RegionUnavailable(Self.closedText) }
         if let misdirected { throw RegionUnavailable(misdirected) }
@@ -131,7 +132,7 @@ final class ReplayReceiver: Sendable {
             throw cancelled
         } catch {
             if let error = error as? ReplayMisdirected { state.withLock { $0.misdirected = error.description } }
-            // The reason is printed when the replay ends.
+            // Do not report a redirect as a failed send: it ends the replay, which then prints the reason.
             if let misdirected { throw RegionUnavailable(misdirected) }
             throw fail(batch, error, milliseconds())
         }
@@ -144,9 +145,10 @@ final class ReplayReceiver: Sendable {
         if isVerbose { report(batch, "received", milliseconds()) }
     }
 
-    /// Counts and reports a failure; returns the error for the replay service.
+    /// Counts and reports a failed send, and returns the error to throw to the `ReplayService`.
     private func fail(_ batch: ReplayBatch, _ error: any Error, _ milliseconds: UInt64) -> any Error {
-        // If standard output is closed, the command may have failed for that reason, not because of a write.
+        // The command inherits standard output. If that pipe is closed, the command may have failed for this reason, so
+        // do not count the failure as a refusal of the batch.
         if File.standardOutput.isReaderGone {
             state.withLock { $0.isOutputClosed = true }
             return RegionUnavailable(Self.closedText)
@@ -172,7 +174,7 @@ final class ReplayReceiver: Sendable {
 
     // MARK: Sending
 
-    /// Whether the region has a server that can be probed, and that can announce compression and pipelining.
+    /// Whether batches go to an HTTP server (`--post`), which can be probed and can offer compression and pipelining.
     var isHTTP: Bool { transport.post != nil }
 
     /// Returns once the region's server has responded to a probe.
@@ -230,7 +232,8 @@ final class ReplayReceiver: Sendable {
         case .signalled(let number): throw RegionUnavailable("signal \(number) ended the command\(said)")
         case .exited(0): try checkRead(left.inputRead, input)
         case .exited(let code) where meansUnreachable(code):
-            // EX_TEMPFAIL can also mean overload. With the other codes, a command that read nothing has sent nothing.
+            // Exit code 75 (EX_TEMPFAIL) can also mean that the region is overloaded. With any other of these codes, a
+            // command that read none of its input cannot have sent anything, so the region counts as unreachable.
             throw RegionUnavailable(
                 "the command ended with exit \(code)\(said)",
                 isUnreachable: code != 75 && left.inputRead == 0

@@ -6,7 +6,7 @@ final class ReplayRun: Sendable {
     enum End: Sendable {
         case empty
         case paused(String)
-        /// The service has ended, after this signal if there was one.
+        /// The `ReplayService` has shut down; the value is the signal that caused this, if there was one.
         case signalled(CInt?)
         case cancelled
         /// The reader of standard output has closed it.
@@ -20,9 +20,9 @@ final class ReplayRun: Sendable {
     }
 
     private enum Event: Sendable {
-        /// The service has ended.
+        /// The `ReplayService` has returned from `run()`.
         case ended
-        /// The service should end.
+        /// The replay should stop, for the given reason.
         case stop(End)
         case nothing
     }
@@ -40,7 +40,7 @@ final class ReplayRun: Sendable {
     static let graceMilliseconds: Int64 = 5000
     /// The interval at which the queue is polled, in milliseconds.
     private static let pollIntervalMilliseconds: Int64 = 250
-    /// The minimum time between two polls; without it, every delivered batch would trigger one.
+    /// The minimum time between two polls of the queue; without it, every delivered batch would trigger a poll.
     private static let restMilliseconds: Int64 = 20
     /// With `--once`, how long an error of the store may last before the replay ends.
     private static let storeErrorGraceNanoseconds: UInt64 = 1_000_000_000
@@ -118,7 +118,7 @@ final class ReplayRun: Sendable {
             do throws(HoldfastError) {
                 queue = try turns.queueStatistics()
             } catch {
-                // This happens only if concurrent commits repeatedly invalidate the lock-free read.
+                // Retry on `inUse`, which here means only that concurrent commits kept invalidating the lock-free read.
                 if error.code == .inUse { continue }
                 return .stop(.storeFailed(error))
             }
@@ -138,7 +138,7 @@ final class ReplayRun: Sendable {
             if let most = giveUpAfterMilliseconds, stalled >= most {
                 return .stop(.gaveUp(Int64(clamping: most), trouble?.error))
             }
-            // Cancellation ends the sleep early, and then the loop.
+            // Ignore the cancellation error: the loop's condition checks for cancellation.
             try? await Task.sleep(for: .milliseconds(Self.restMilliseconds))
             let left = giveUpAfterMilliseconds.map { Int64(clamping: $0 - stalled) } ?? .max
             await turns.signal.wait(for: turns.region, after: version, atMost: min(Self.pollIntervalMilliseconds, left))
@@ -146,13 +146,13 @@ final class ReplayRun: Sendable {
         return .nothing
     }
 
-    /// An error of the store, and when it started.
+    /// The store's current error, and the monotonic time in nanoseconds since which the store has been failing.
     private struct StoreFailure {
         var error: HoldfastError
         var since: UInt64
     }
 
-    /// Reports a current error of the store; returns it if waiting will not fix it.
+    /// Returns the store's current error if it must end the replay; otherwise prints it, if it is new, and returns nil.
     private func lasting(_ trouble: inout StoreFailure?) -> HoldfastError? {
         guard let status = service.status(of: turns.region), let error = status.storeError else {
             trouble = nil
@@ -160,17 +160,18 @@ final class ReplayRun: Sendable {
         }
         let now = System.monotonicNanoseconds
         let since = trouble?.since ?? now
-        // A store that another process has open is not an error while `--give-up-after` limits the waiting.
+        // If another process has the store open and `--give-up-after` is set, keep waiting until that limit expires.
         let isWaitedFor = error.code == .inUse && giveUpAfterMilliseconds != nil
         let isLasting = !isWaitedFor && now - since >= Self.storeErrorGraceNanoseconds && status.storeFailures > 1
-        // Damage cannot be repaired while the store is open.
+        // Stop at once on damage, which cannot be repaired while the store is open. With `--once`, also stop on any
+        // other error that persists.
         if error.code == .damaged || once && isLasting { return error }
         if error != trouble?.error { receiver.report(error) }
         trouble = StoreFailure(error: error, since: since)
         return nil
     }
 
-    /// A pause that is in force.
+    /// The reason and the expiry time of the replay's current pause.
     struct Pause: Sendable, Equatable {
         var reason: String
         var until: Timestamp?

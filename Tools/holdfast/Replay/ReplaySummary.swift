@@ -3,7 +3,7 @@ import StoreTools
 import TextFormats
 
 struct ReplaySummary: Sendable {
-    /// Positions that left the queue without being received.
+    /// A range of positions whose entries left the queue without being delivered, and the reason.
     struct Gone: Sendable {
         var positions: ClosedRange<UInt64>
         var reason: LostRow.Reason
@@ -29,9 +29,9 @@ struct ReplaySummary: Sendable {
     private var received: UInt64 { grown(\.acknowledged) }
     private var parked: UInt64 { grown(\.dead) }
     var left: UInt64 { after.entries }
-    /// Entries that were damaged or missing.
+    /// The number of entries that were found damaged or missing during the replay.
     var lost: UInt64 { grown(\.lost) }
-    /// Entries that a limit dropped.
+    /// The number of entries that were dropped from the queue during the replay, for example by a limit.
     private var dropped: UInt64 { grown(\.dropped) }
 
     /// Reads which positions were lost or dropped.
@@ -39,7 +39,7 @@ struct ReplaySummary: Sendable {
         guard lost > 0 || dropped > 0 else { return }
         var found: [Gone] = []
         try StoreReader.open(store).ledger(of: region) { item in
-            // `holdfast lost` reports rows that cannot be read.
+            // Skip the records that cannot be decoded; `holdfast lost` reports those.
             if case .success((let place, let row)) = item.row, place.queue == after.queue,
                 place.first >= before.headPosition, !row.isRemoval
             {

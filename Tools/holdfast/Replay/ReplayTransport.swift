@@ -79,10 +79,11 @@ struct ReplayTransport: ParsableArguments {
         return sink
     }
 
-    /// The environment variable with headers, which can replace the file or add to it; it has the same format.
+    /// The environment variable with HTTP headers, in the format of the `--headers` file; either or both can be used.
     static let headersVariable = "HOLDFAST_HEADERS"
 
-    /// Throws if a file cannot be used; returns the given headers that the sink replaces with its own values.
+    /// Throws if the header or TLS files cannot be used; returns the names of the user's headers that the sink
+    /// overrides.
     func checkFiles() throws -> [String] {
         do {
             guard let sink = try sink({ 0 }) else { return [] }

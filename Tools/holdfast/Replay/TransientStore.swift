@@ -13,12 +13,15 @@ import TextFormats
 /// Only one task changes the store. Other tasks read it with ``queueStatistics()``, which needs no lock.
 final class TransientStore: ReplayQueues {
     private struct State: Sendable {
-        /// Kept while the store is closed, because it still provides the store's clock.
+        /// The most recent handle on the store, which is kept after closing because it still provides the store's
+        /// clock.
         var store: StoreAccess
         var isOpen = true
         /// The epoch when the last batch was read.
         var epoch: UInt64
-        /// The time of the last heartbeat; nil if it failed or caused an event.
+        /// When the region's last heartbeat was recorded, in elapsed milliseconds.
+        ///
+        /// It is nil if that heartbeat failed or caused a failover event, so that the next one is not throttled.
         var heardAt: Int64?
         /// When the store was last opened or closed.
         var since = System.monotonicNanoseconds
@@ -28,10 +31,10 @@ final class TransientStore: ReplayQueues {
     let heartbeats = QueueSignal()
     let board = ConsumerRegistry()
     let region: RegionID
-    /// These two settings are read once, when the replay begins.
+    /// The deployment's regions and its heartbeat timeout, both read once when the replay begins.
     let regions: [RegionID]
     let suspectAfterMilliseconds: Int64
-    /// The path on the command line.
+    /// The store's path as it was given on the command line.
     private let given: String
     /// The lock that makes this process the region's only sender.
     ///
@@ -39,16 +42,16 @@ final class TransientStore: ReplayQueues {
     private let sending: FileLock?
     private let state: Lock<State>
 
-    /// The store is closed for waits of at least this many milliseconds.
+    /// The store is closed whenever the replay is about to wait for at least this many milliseconds.
     private static let waitMilliseconds: Int64 = 20
     /// During a send to a region that failed before, the store is closed after this many milliseconds.
     private static let sendMilliseconds: Int64 = 200
-    /// The time in milliseconds after which an open store is released.
+    /// The time in milliseconds for which the replay may keep the store open before it gives other processes a turn.
     ///
-    /// It is then closed at the next wait or send, however short that is. It is also closed during a send that takes
-    /// this long.
+    /// After that time, the store is closed at the next wait or send, however short that is. The store is also closed
+    /// during a single send that takes this long.
     private static let heldMilliseconds: UInt64 = 1000
-    /// The store stays closed for at least this many milliseconds.
+    /// Once closed, the store is not reopened for this many milliseconds, so that a waiting process can take its lock.
     private static let freeMilliseconds: UInt64 = 100
     /// The polling interval, in milliseconds, for a queue that other processes can change.
     private static let readMilliseconds: Int64 = 250
@@ -63,7 +66,8 @@ final class TransientStore: ReplayQueues {
         let store = try await open(given)
         do {
             let sending = try acquireSenderLock(path, region)
-            // This fails at once if the service sends to the region itself.
+            // If a service has the store open, claim the queue with an empty read, which fails at once if that service
+            // delivers to the region itself.
             let epoch = store.isOwn ? nil : try await store.head(of: region, entriesMax: 0, bytesMax: 0).epoch
             let machine = try await store.state().machine
             return TransientStore(
@@ -148,7 +152,7 @@ final class TransientStore: ReplayQueues {
         case .send(let hasFailed):
             if isHeldLong { await letGo() }
             guard !isHeldLong else { break }
-            // This task is cancelled when the send ends.
+            // Close the store if the send is slow. Leaving this scope when the send ends cancels the timer.
             async let _: Void = letGo(after: hasFailed ? Self.sendMilliseconds : Int64(Self.heldMilliseconds))
             return await body()
         }
@@ -179,7 +183,8 @@ final class TransientStore: ReplayQueues {
                     next: "holdfast queues \(shellQuoted(path))"
                 )
             }
-            // The last holder may have removed the file since it was opened here.
+            // The previous holder may have deleted the lock file after this process opened it. A lock on a deleted file
+            // excludes nobody, so try again in that case.
             if !FileSystem.hasLeft(file, lock.identity) { return lock }
         }
         return nil
@@ -227,12 +232,12 @@ extension TransientStore {
 
     func heard(from region: RegionID) async {
         heartbeats.wake(region)
-        // Do not open the store for this: other processes may use it while this one waits.
+        // Record the heartbeat only if the store is already open, because reopening it would block other processes.
         let (now, time) = (state.withLock { $0 }, System.elapsedMilliseconds)
         // Throttle the heartbeats: each one dirties another page in the next commit, and a region can receive thousands
         // of batches per second.
         guard now.isOpen, now.heardAt.map({ time - $0 >= FailoverState.behindMilliseconds }) ?? true else { return }
-        // Ignore an error: the entries have arrived, and the next delivery tries again.
+        // Ignore a failure to record the heartbeat: it does not affect delivery, and the next delivery records another.
         let events = try? await now.store.execute(.heartbeat(region)).events
         state.withLock { $0.heardAt = events?.isEmpty == true ? time : nil }
     }

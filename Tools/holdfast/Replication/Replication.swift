@@ -16,7 +16,8 @@ struct Replication: ParsableCommand {
 }
 
 extension QueueStatistics {
-    /// The last index that a healthy region has acknowledged; its queue holds all later entries of the log.
+    /// The last log index that the region has acknowledged, provided that its queue holds all later entries up to
+    /// `head`.
     func acknowledgedIndex(head: WALPosition) -> UInt64 { head.index - min(head.index, entries) }
 }
 
@@ -27,7 +28,7 @@ extension StoreState {
         return wal
     }
 
-    /// The regions whose databases the running reset waits for.
+    /// The regions that have yet to report their database's position to the log reset in progress.
     var awaitedRegions: [RegionID] { wal?.awaited(among: queues.map(\.region)) ?? [] }
 
     /// What is wrong with a region's database, and what to do about it; nil if it follows the write-ahead log.

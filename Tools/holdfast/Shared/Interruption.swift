@@ -8,7 +8,7 @@ struct Interrupted: Error {
     var signal: CInt
     var failure: Failure
 
-    /// `report`: How far the subcommand got, to follow a colon.
+    /// Creates the error; `report` says how far the subcommand got, and follows "Interrupted by SIGINT:" or the like.
     init(by signal: CInt, _ report: String, next: String? = nil, _ members: [(String, JSON)] = []) {
         self.signal = signal
         let name = Interruption.names[signal] ?? "signal \(signal)"
@@ -16,7 +16,7 @@ struct Interrupted: Error {
     }
 }
 
-/// A subcommand that a signal can end at any moment without harm, but that may leave something behind.
+/// A subcommand that a signal can safely end at any moment, but that may leave partial results to tell the user about.
 protocol Interruptible: ParsableCommand {
     /// What is on the disk after a signal, and how to continue; nil if the command changes nothing.
     var afterInterruption: String? { get }
@@ -31,7 +31,7 @@ final class Interruption: Sendable {
 
     private let first = Lock<CInt?>(nil)
 
-    /// `notify`: Called with the first signal.
+    /// Starts to catch the signals, and calls `notify` with the number of the first one that arrives.
     init(notify: @escaping @Sendable (CInt) -> Void = { _ in }) async {
         let signals = await Signals(Self.signals)
         // This task runs until the process ends.
@@ -58,14 +58,14 @@ final class Interruption: Sendable {
 
     /// Prints the report, and ends the process.
     static func end(with interrupted: Interrupted) -> Never {
-        // If standard error is not being read, let one more signal end the process during the report.
+        // Printing the report would block if standard error is full, so let a further signal kill the process.
         if !File.standardError.takesMore {
             for signal in names.keys { System.letThrough(signal: signal) }
         }
         HoldfastTool.end(with: interrupted)
     }
 
-    /// The text for a command that creates the store or backup `directory`.
+    /// The report after a signal has interrupted the creation of a store or a backup in `directory`.
     static func leftIncomplete(_ directory: String) -> String {
         "Its source is unchanged. '\(directory)' may hold an incomplete copy: remove what was written there, and run "
             + "the command again."

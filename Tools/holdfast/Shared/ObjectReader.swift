@@ -2,7 +2,7 @@ import Holdfast
 import Platform
 import TextFormats
 
-/// The JSON objects of a file or of standard input, read piece by piece.
+/// Reads the JSON objects of a file or of standard input incrementally, in chunks of up to 256 KiB.
 struct ObjectReader {
     /// The maximum size of an object in bytes, which is large enough for everything that the tool prints.
     ///
@@ -25,7 +25,7 @@ struct ObjectReader {
 
     /// Opens the file at `path`, or standard input where `path` is nil or `-`.
     ///
-    /// `areCommands`: See ``ObjectSplitter``.
+    /// `areCommands`: Whether each line holds one object, as in a scenario or a dump; see ``ObjectSplitter``.
     init(_ path: String?, areCommands: Bool = false) throws(Failure) {
         name = path
         splitter = ObjectSplitter(lengthMax: Self.lengthMax, areCommands: areCommands)
@@ -58,7 +58,7 @@ struct ObjectReader {
         }
     }
 
-    /// The next object of the pieces that were read; nil if it is incomplete.
+    /// The next object in the input that is already buffered; nil if the buffer holds no complete object.
     mutating func nextBuffered() -> InputObject? { splitter.next() }
 
     mutating func readPiece() throws(Failure) {
@@ -78,7 +78,7 @@ struct ObjectReader {
         return undecoded ?? []
     }
 
-    /// Ends the input here, so that an incomplete object is returned as it is.
+    /// Treats the input as ended without reading more, so that a buffered incomplete object is returned as it is.
     mutating func truncate() { try? take([]) }
 
     private mutating func take(_ piece: [UInt8]) throws(Failure) {

@@ -3,7 +3,7 @@ import TextFormats
 
 /// The error for a line that is not a valid command.
 ///
-/// Such a line changes nothing, not even the time.
+/// Such a line changes nothing, and does not advance the simulated clock.
 struct BadCommand: Error {
     var message: String
 
@@ -14,13 +14,13 @@ struct BadCommand: Error {
     }
 }
 
-/// A parsed line of a scenario, with only known words and keys, and values of the right types.
+/// A parsed line of a scenario, whose command name, JSON keys and value types have been validated.
 struct ScenarioCommand {
     enum Word: String, CaseIterable {
         case configure, heartbeat, tick, demoteAndPromote, readmit, switchover, append, acknowledge, drain
         case pause, resume, clearResync, role, state, pending, history, epoch
 
-        /// The keys that a line with this word must have.
+        /// The JSON keys that this command requires.
         var required: [String] {
             switch self {
             case .configure: ["local", "regions"]
@@ -54,7 +54,7 @@ struct ScenarioCommand {
     }
 
     var word: Word
-    /// The time of the command; nil for the time of the previous one.
+    /// The simulated time at which the command runs; nil to leave the clock where the previous command left it.
     var atMilliseconds: Int64?
     /// The region's name, not yet checked; empty for a command without a region.
     var region: String

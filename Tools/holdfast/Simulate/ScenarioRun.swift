@@ -55,7 +55,7 @@ final class ScenarioRun {
         force: Bool,
         ifEpoch: UInt64?
     ) async throws -> [FailoverEvent] {
-        // A new deployment starts with epoch 1.
+        // Before the first `configure` there is no controller, so compare `ifEpoch` with 1, a new deployment's epoch.
         let epoch = controller?.epoch ?? 1
         if let ifEpoch, ifEpoch != epoch { throw Refusal(staleEpoch: ifEpoch, current: epoch) }
         let (configuration, invalidRegion) = try configuration(deployment)
@@ -68,7 +68,7 @@ final class ScenarioRun {
                     ifEpoch: ifEpoch
                 )
             }
-            // Validate before creating anything.
+            // Validate the configuration before the temporary directory and its store are created.
             do throws(FailoverError) { try configuration.validate() } catch { throw HoldfastError(error) }
         } catch {
             throw try Refusal(error, invalidRegion: invalidRegion)
@@ -85,10 +85,10 @@ final class ScenarioRun {
         return []
     }
 
-    /// Builds the configuration from the names.
+    /// Builds the failover configuration from a `configure` command, and returns it with the first invalid name.
     ///
-    /// An invalid name in `regions` is refused here. Elsewhere it becomes a valid name that is not in the deployment,
-    /// which the controller refuses.
+    /// An invalid name in `regions` throws here. An invalid name in `local` or `tiers` is replaced by a valid
+    /// placeholder that is not in the deployment, which the controller then refuses.
     private func configuration(
         _ deployment: ScenarioCommand.Deployment
     ) throws -> (FailoverConfiguration, NamedRegion?) {
@@ -209,7 +209,8 @@ struct Refusal: Error {
 
     /// Converts an error to a refusal; rethrows it if it is a system failure, such as a full disk.
     ///
-    /// `stranger`: The region of the command, if its name may be invalid.
+    /// `invalidRegion`: The region that the command names. If its name is invalid, the response shows that name instead
+    /// of the placeholder that the controller was given.
     init(_ error: HoldfastError, invalidRegion: NamedRegion?) throws(HoldfastError) {
         let isSystemFailure = error.field == "disk" || error.field == "map"
         guard Self.codes.contains(error.code), !isSystemFailure else { throw error }

@@ -21,14 +21,14 @@ struct EntryStatistics {
     private(set) var deletes = Tally()
     private(set) var sizes = Array(repeating: Tally(), count: sizeBounds.count + 1)
     private(set) var ages = Array(repeating: Tally(), count: ageBounds.count + 1)
-    /// In descending order of size.
+    /// The `largestCount` largest entries so far, in descending order of size.
     private(set) var largest: [Largest] = []
 
     private let now: Timestamp
     private let largestCount: Int
     private let prefixStart: Int
 
-    /// `prefixStart`: The length of the prefix that all keys share; keys are grouped by what follows it.
+    /// Creates empty statistics; `prefixStart` is the length of `--key-prefix`, after which keys are grouped.
     init(now: Timestamp, largestCount: Int, prefixStart: Int) {
         (self.now, self.largestCount, self.prefixStart) = (now, largestCount, prefixStart)
     }
@@ -49,7 +49,7 @@ struct EntryStatistics {
         if largest.count > largestCount { largest.removeLast() }
     }
 
-    /// A prefix ends after the first colon or slash, or else before the first digit.
+    /// The length of the key's prefix, which ends after the first colon or slash, or else before the first digit.
     private func prefixLength(_ key: [UInt8]) -> Int {
         var digit: Int?
         for index in prefixStart..<key.count {

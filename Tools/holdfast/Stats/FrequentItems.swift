@@ -15,14 +15,14 @@ struct Tally: Equatable {
 /// accounts for more than 2 / `capacity` of all entries is never missing.
 struct FrequentItems {
     struct Item {
-        /// The first bytes of the string.
+        /// The counted string, truncated to `nameBytesMax` bytes.
         var name: [UInt8]
         var isTruncated: Bool
         var tally = Tally()
         var error: UInt64
     }
 
-    /// An item without references, so that counting a new string allocates nothing.
+    /// The stored form of an ``Item``, whose name is in a shared buffer so that a new string needs no allocation.
     private struct Counter {
         var hash: UInt64
         /// The range of ``FrequentItems/names`` that holds the first bytes of the string.
@@ -32,7 +32,7 @@ struct FrequentItems {
         var error: UInt64
     }
 
-    /// A slot repeats half of the hash, so that a probe seldom has to load a counter, which is a cache miss.
+    /// A hash table slot, whose `tag` is the low 32 bits of the hash so that most mismatches need not load a counter.
     private struct Slot {
         var tag: UInt32 = 0
         /// An index of ``FrequentItems/counters``, or -1 if the slot is free.
@@ -44,11 +44,11 @@ struct FrequentItems {
     private let capacity: Int
     private var counters: [Counter] = []
     private var names: [UInt8] = []
-    /// A hash table with linear probing.
+    /// A hash table with linear probing, which maps the hash of a string to its index in `counters`.
     ///
     /// Two strings with the same 64-bit hash count as one.
     private var slots: [Slot]
-    /// Random, so that no set of keys makes the probe sequences long in every run.
+    /// A random odd factor that maps hashes to slots, so that no fixed set of keys causes long probes in every run.
     private let multiplier = UInt64.random(in: .min ... .max) | 1
     /// An upper bound on the count of any evicted item.
     private(set) var error: UInt64 = 0

@@ -17,7 +17,8 @@ struct StatsReport {
         var error: UInt64 = 0
         var region: RegionID?
         var position: UInt64?
-        /// The raw and the stored bytes of the whole queues.
+        /// The uncompressed and stored sizes in bytes of the row's queues, ignoring filters; only for total and
+        /// regions.
         var whole: (raw: UInt64, stored: UInt64)?
 
         var ratio: Double? {

@@ -63,7 +63,7 @@ struct EntryFilter: ParsableArguments {
         let isGiven = options.contains { $0 != nil }
         if all, isGiven { throw ValidationError("Give either --all or filters such as --position and --key.") }
         guard all || isGiven else { throw ValidationError("Select \(what) with --position N, --key KEY or --all.") }
-        // An empty shell variable would select everything.
+        // Reject an empty prefix, which matches every key and usually comes from an unset shell variable.
         guard keyPrefix != "" else { throw ValidationError("--key-prefix is empty. To select all \(what), use --all.") }
     }
 }
@@ -117,7 +117,7 @@ struct EntrySelection: Equatable {
     }
 }
 
-/// Refuses a count below 1; `name` is the option's name, for the message.
+/// Throws a usage error if `limit` is below 1; `name` is the option's name, for the message.
 func checkLimit(_ limit: (some BinaryInteger)?, _ name: String = "--limit") throws {
     if let limit, limit < 1 { throw ValidationError("\(name) must be at least 1.") }
 }

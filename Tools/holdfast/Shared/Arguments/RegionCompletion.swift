@@ -4,9 +4,9 @@ import Holdfast
 import Platform
 
 extension CompletionKind {
-    /// The regions of the store on the command line; none if it cannot be read.
+    /// Shell completion that offers the regions of the store on the command line, or nothing if it cannot be read.
     ///
-    /// This takes no lock and changes nothing, like 'queues'.
+    /// Like `holdfast queues`, this takes no lock and changes nothing.
     static let regions = CompletionKind.custom { words, current, _ in
         // Skip the subcommand itself, whose name could also be that of a directory.
         for index in words.indices.reversed() where index > 1 && index != current {

@@ -1,7 +1,9 @@
 import ArgumentParser
 import Holdfast
 
-/// The option `--region` of a subcommand that is about one region, which earlier releases took as an argument.
+/// The option `--region` of a subcommand that acts on one region.
+///
+/// The region is also accepted as a hidden positional argument, for compatibility with earlier releases.
 struct RegionOption: ParsableArguments {
     @Option(
         name: .customLong("region"),
@@ -17,7 +19,7 @@ struct RegionOption: ParsableArguments {
     )
     private var argument: RegionID?
 
-    /// Nil if the command line names no region.
+    /// The region from `--region` or from the positional argument; nil if the command line has neither.
     var given: RegionID? { option ?? argument }
 
     func validate() throws {
@@ -27,7 +29,7 @@ struct RegionOption: ParsableArguments {
     }
 }
 
-/// The same option where it is required.
+/// A ``RegionOption`` that fails validation if the command line names no region.
 struct RequiredRegion: ParsableArguments {
     @OptionGroup private var option: RegionOption
 
@@ -41,7 +43,7 @@ struct RequiredRegion: ParsableArguments {
     }
 }
 
-/// The option `--region` of a subcommand that lists something of all regions by default.
+/// The repeatable option `--region`, which restricts a listing to the named regions; the default is all regions.
 struct RegionFilter: ParsableArguments {
     @Option(
         name: .customLong("region"),
@@ -53,7 +55,7 @@ struct RegionFilter: ParsableArguments {
 
     func contains(_ region: RegionID) -> Bool { names.isEmpty || names.contains(region) }
 
-    /// Refuses a region that is not among those of the store.
+    /// Throws `unknownRegion` if `--region` names a region that is not in `known`.
     func check(_ known: [RegionID], _ store: String) throws(HoldfastError) {
         for name in names where !known.contains(name) { throw .unknownRegion(name).at(store) }
     }

@@ -9,7 +9,7 @@ struct StoreArgument: ParsableArguments {
 
     var store: String { path.store }
 
-    /// Runs `body` with the store's service, or with the store itself, which is closed even if `body` throws.
+    /// Opens the store or connects to the service that has it open, runs `body`, and closes it even if `body` throws.
     func withStore<Result>(_ body: (StoreAccess) async throws -> Result) async throws -> Result {
         let access = try await StoreAccess(path.given)
         do {
@@ -18,7 +18,7 @@ struct StoreArgument: ParsableArguments {
             return result
         } catch {
             await access.close()
-            // Errors of the failover machine have no path; add it, because the advice names the store.
+            // Errors from the failover state machine lack the store's path, which the suggested next command needs.
             throw (error as? HoldfastError)?.at(store) ?? error
         }
     }
@@ -42,7 +42,7 @@ struct StorePath: ParsableArguments {
     )
     var given: String
 
-    /// The directory with the store's files, which is below the given one for a replica.
+    /// The directory with the store's files; for a replica, this is a subdirectory of the given path.
     var store: String { StoreLocation(given).store }
 
     func validate() throws { try checkPath(given) }
@@ -65,7 +65,7 @@ struct EpochOption: ParsableArguments {
     var ifEpoch: UInt64?
 }
 
-/// The reason for a change of the acting primary, or for a removal of entries.
+/// The option `--reason`, which the history records with a change of primary or a removal of entries.
 struct ReasonOption: ParsableArguments {
     @Option(help: "The reason, which the history records; at most \(LeadCause.bytesMax) bytes.")
     var reason: String?

@@ -15,7 +15,7 @@ struct TypedTime: Sendable, Hashable {
     let meaning: Meaning
     /// Whether the time has no fraction of a second, like the times that the tool prints.
     private(set) var isWholeSecond = false
-    /// Whether the text is in milliseconds since 1970, which needs no explanation.
+    /// Whether the text is a number of milliseconds since 1970, in which case its interpretation is not printed.
     private(set) var isPlain = false
 
     /// The accepted forms, for the help text of an option.
@@ -61,7 +61,7 @@ struct TypedTime: Sendable, Hashable {
         }
     }
 
-    /// Prints on standard error how an option was understood.
+    /// Prints on standard error the absolute `time` that the value of `option` was interpreted as.
     func explain(_ option: String, as time: Timestamp) {
         guard !isPlain else { return }
         errorOutput("holdfast: \(option) \(printable(shellQuoted(text))) means \(timeText(time)).")
@@ -71,8 +71,7 @@ struct TypedTime: Sendable, Hashable {
 // MARK: - Numbers
 
 extension TypedTime {
-    /// The date that a number such as `2026`, `20261220`, `202612201400` or `20261220140005` can stand for; nil for
-    /// other numbers.
+    /// The ISO 8601 form of a number that looks like a date, such as `2026` or `202612201400`; nil for other numbers.
     private static func dateWithoutDashes(_ text: String) -> String? {
         let digits = text.compactMap(\.wholeNumberValue)
         guard digits.count == text.count, [4, 8, 12, 14].contains(digits.count) else { return nil }

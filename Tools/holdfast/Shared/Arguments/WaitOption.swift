@@ -16,7 +16,8 @@ struct WaitOption: ParsableArguments {
     )
     var wait: DurationArgument?
 
-    /// The value of `--wait`, which is global because some subcommands lock the store far from their parsed options.
+    /// The value of `--wait` in milliseconds; global, because some code that locks a store has no access to the
+    /// options.
     private static let given = Atomic<UInt64>(5000)
 
     func validate() throws {
@@ -26,9 +27,9 @@ struct WaitOption: ParsableArguments {
     static var milliseconds: Int64 { Int64(clamping: given.load(ordering: .relaxed)) }
     static var isOn: Bool { milliseconds > 0 }
 
-    /// How long to wait for another process that has `store` open.
+    /// The settings for waiting on the lock of `store`: the timeout from `--wait`, and a notice for long waits.
     ///
-    /// After a while a message on standard error names that process.
+    /// The notice goes to standard error, and names the process that has the store open.
     static func patience(with store: String) -> LockWait {
         LockWait(milliseconds: UInt64(milliseconds)) {
             guard HoldfastTool.takesText else { return }

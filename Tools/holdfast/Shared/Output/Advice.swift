@@ -7,13 +7,13 @@ import TextFormats
 // paths the user typed.
 
 extension HoldfastError {
-    /// The exit code for each error code; the only such mapping.
+    /// The process's exit code for this error; this is the only place that maps error codes to exit codes.
     var status: ExitStatus {
         switch code {
         case .unknownRegion, .invalidConfiguration: .usage
         case .damaged, .incomplete: .damaged
         case .poisoned where cause == .damaged: .damaged
-        // The input is wrong, as with a malformed line.
+        // These errors mean that the input is invalid, so they share the exit code of a malformed line.
         case .tooLarge, .identityConflict: .damaged
         case .notFound: .notFound
         case .alreadyExists: .alreadyExists
@@ -28,34 +28,34 @@ extension HoldfastError {
         }
     }
 
-    /// The next command to run, where one helps.
+    /// A shell command that helps to diagnose or fix this error; nil if there is none.
     var next: String? {
         guard let path else { return nil }
         let store = shellQuoted(path)
         return switch code {
         case .notFound where reason == .lostStore: "ls -la \(store)"
-        // The store was moved. A new store at its old path would hide that.
+        // The store was moved, so do not suggest `init`: a new, empty store at the old path would hide that.
         case .notFound where reason == .movedStore: "ls -la \(shellQuoted(FileSystem.parent(of: path)))"
         case .notFound where Advice.mayMakeStore(at: path): "holdfast init \(store) \(Advice.newRegions)"
         case .invalidConfiguration where field == "reserve" || field == "lock.mdb":
             "rm \(shellQuoted("\(path)/\(field ?? "")"))"
         case .alreadyExists where reason == .unfinishedStore: "rm -r \(store)"
-        // Only if no process is writing the store.
+        // Suggest removing an incomplete store only if no process is still writing it.
         case .incomplete where (try? DirectoryLock.user(of: path)) == .some(nil): "rm -r \(store)"
         case .unknownRegion, .illegalTransition, .noSecondaryAvailable, .staleEpoch: "holdfast region status \(store)"
-        // `recover` has already read everything, so another check cannot help.
+        // Suggest no check after `recover` has failed, because `recover` has already read every page.
         case .damaged where HoldfastTool.subcommand == "recover": nil
         // Only a deep check finds damaged pages.
         case .damaged where reason == .pages: "holdfast check \(store) --level deep"
         case .poisoned where cause == .damaged: "holdfast check \(store) --level deep"
         case .damaged: "holdfast check \(store) --level full"
-        // No command on the store shows this limit.
+        // Suggest nothing if the file size limit was hit or the store does not exist: `queues` would not help.
         case .full where field == "fileSize" || !FileSystem.exists(path + "/data.mdb"): nil
         case .needsResync where (try? StoreLocation(path).openReader().superblock().hasWAL) == true:
             "holdfast replication status \(store)"
         case .needsResync: region.map { "holdfast region clear-resync \(store) --region \($0)" }
         case .full, .replayPending, .positionOutOfRange: "holdfast queues \(store)"
-        // This command waits until the process that has the store open has stopped.
+        // Suggest the same command with a long `--wait`, so that it runs once the other process closes the store.
         case .inUse where Advice.canForwardChanges: Advice.typed(without: "--wait") + " --wait 1h"
         case .backup: "holdfast restore \(store) --to \(Advice.beside(path, "-restored")) --yes"
         default: nil
@@ -68,7 +68,7 @@ extension HoldfastError {
         var message = text.told { words, meaning in
             switch meaning {
             case .owner: Advice.owner(words)
-            // `check` usually sends the user to `recover`, so do not advise another check.
+            // The usual advice is to run `check`, which would only send the user back to `recover`.
             case .advice where HoldfastTool.subcommand == "recover":
                 "Nothing can be recovered. Restore a backup, if there is one."
             default: words
@@ -114,7 +114,7 @@ enum Advice {
         )
     }
 
-    /// The command line as it was typed, without an option and its value.
+    /// The command line as it was typed, quoted for the shell, leaving out `option` and its value if one is given.
     static func typed(without option: String? = nil) -> String {
         var words: [String] = ["holdfast"]
         var skips = false
@@ -140,7 +140,7 @@ enum Advice {
         return FileSystem.isDirectory(FileSystem.parent(of: path))
     }
 
-    /// The message for a path without a store, for the cases in which `init` would be bad advice.
+    /// The message for a path without a store, where `init` is not suggested; `said` is the library's message.
     fileprivate static func missing(_ path: String, _ said: String) -> String {
         let isRestore = HoldfastTool.subcommand == "restore"
         let noun = isRestore ? "neither a backup nor a store" : "not a store"
@@ -176,7 +176,7 @@ enum Advice {
 
     /// The store's path with `ending` added to its name, quoted for the shell.
     static func beside(_ path: String, _ ending: String) -> String {
-        // Shell completion adds a slash to a directory's name.
+        // Remove trailing slashes, which shell completion adds, so that the result is a sibling and not a child.
         var path = Substring(path)
         while path.hasSuffix("/"), path.count > 1 { path.removeLast() }
         return shellQuoted(path + ending)
@@ -208,7 +208,7 @@ enum Advice {
         let form = /pid ([0-9]+), start ([0-9]+|unknown), boot (.+), host (.+)/
         guard let (_, pid, start, boot, host) = lastWriter.wholeMatch(of: form)?.output else { return lastWriter }
         let process = "pid \(pid) on host \(host)"
-        // In a container with its own clock, the boot ID has a suffix.
+        // Compare by prefix, because the boot ID has a suffix in a container with its own clock.
         guard SystemTime().bootIdentity?.hasPrefix(boot) == true, let ticks = Int64(start) else { return process }
         let ticksPerSecond: Int64 = 100
         let bootMilliseconds = System.wallMilliseconds - System.elapsedMilliseconds
@@ -218,10 +218,9 @@ enum Advice {
 
     // MARK: The command line
 
-    /// The valid values of an option, for a parser's message that only says that a value is invalid; nil for other
-    /// messages.
+    /// A sentence that describes an option's valid values, if `parserText` says that its value is invalid; else nil.
     ///
-    /// This matches on the message, because the parser exposes only the text of its errors.
+    /// This matches on the message, because the argument parser exposes only the text of its errors.
     static func valid(_ parserText: String) -> String? {
         guard let match = parserText.firstMatch(of: /is invalid for '(--[a-z-]+) <([a-z]+)>'/) else { return nil }
         let limits: Set<Substring> = [

@@ -2,9 +2,10 @@ import TextFormats
 
 /// Tables as comma-separated values (RFC 4180), for spreadsheets.
 enum CSV {
-    /// The line with the columns' names.
+    /// The header line, with the names of the columns.
     ///
-    /// Numbers are not scaled, so they have their JSON names, which say the unit.
+    /// Numeric columns hold raw values, such as bytes instead of MiB, so they use their JSON names, which include the
+    /// unit.
     static func header(_ fields: [Field]) -> String {
         fields.compactMap { field in field.column.map { quoted($0.isNumber ? field.label ?? $0.title : $0.title) } }
             .joined(separator: ",")
@@ -30,7 +31,8 @@ enum CSV {
 
     /// Whether a spreadsheet would interpret the text as a formula, a number, a date or a Boolean.
     ///
-    /// Text that begins with an apostrophe gets one too, so that removing one always restores the original.
+    /// Such text is escaped with a leading apostrophe. Text that already begins with an apostrophe is escaped too, so
+    /// that removing one leading apostrophe always restores the original.
     private static func needsApostrophe(_ text: String) -> Bool {
         let bytes = text.utf8.drop { $0 == UInt8(ascii: " ") }
         guard let first = bytes.first else { return false }

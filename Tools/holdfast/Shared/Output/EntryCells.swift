@@ -13,7 +13,8 @@ struct ByteForm: ExpressibleByArgument {
 
     var defaultValueDescription: String { form.rawValue }
 
-    /// Refuses a form that omits the bytes, with a clearer message than the parser's.
+    /// Throws if `--values` names a form that omits the value's bytes; the message is clearer than the parser's would
+    /// be.
     func check(_ subcommand: String) throws {
         guard form.carriesBytes else {
             throw ValidationError("'\(subcommand)' always prints the value: --values must be hex, base64 or utf8.")

@@ -29,7 +29,7 @@ struct Failure: Error {
     /// The fields of the JSON error object that `--format json` prints on standard error.
     private var members: [(String, JSON)]
 
-    /// `code`: The name of the failure in JSON; by default, the name of the status.
+    /// Creates a failure; `code` is its name in the JSON error object, and defaults to the name of `status`.
     init(
         _ status: ExitStatus,
         code: String? = nil,
@@ -43,7 +43,7 @@ struct Failure: Error {
         members = [("code", .string(code ?? "\(status)")), ("message", .string(message))] + more
     }
 
-    /// Damage of the store at `path`, with the advice to run a full check.
+    /// The failure for damage in the store at `path`, which suggests a full check as the next command.
     static func damaged(_ path: String, _ message: String, _ more: [(String, JSON)] = []) -> Failure {
         Failure(.damaged, message, next: "holdfast check \(shellQuoted(path)) --level full", more)
     }
@@ -100,7 +100,7 @@ struct Failure: Error {
         add([("message", message.json)] + more)
     }
 
-    /// The JSON object for standard error, with the next command.
+    /// The error as one line of JSON for standard error, including the suggested next command.
     var line: String {
         let next = next.map { [("next", JSON.string($0))] } ?? []
         return JSON.object([("error", .object(members + next))]).line
@@ -111,7 +111,7 @@ struct Failure: Error {
 struct ClosedPipe: Error {}
 
 extension HoldfastTool {
-    /// The first word of the command line.
+    /// The name of the running subcommand, which is the first argument after the program's name.
     static var subcommand: String? { CommandLine.arguments.dropFirst().first }
 
     /// Whether the command line asks for JSON; found without the parser, because the parser can fail.
@@ -124,13 +124,13 @@ extension HoldfastTool {
         return false
     }
 
-    /// Whether standard error takes plain text, which is the case unless JSON was requested and it is redirected.
+    /// Whether notices on standard error may be plain text; false if JSON was requested and it is not a terminal.
     static var takesText: Bool { !wantsJSON || File.standardError.isTerminal }
 
     /// Prints the error, and ends the process with its exit code or signal.
     static func end(with error: any Error) -> Never {
         switch error {
-        // Under shell completion, a message would appear in the middle of the command line.
+        // Exit silently during shell completion, because a message would appear in the middle of the user's input.
         case _ where subcommand == "---completion" && exitCode(for: error) != .success:
             exit(withError: ExitCode.failure)
         case let interrupted as Interrupted:
@@ -171,7 +171,7 @@ extension HoldfastTool {
     private static func wrappingUsage(_ text: String) -> String {
         text.split(separator: "\n", omittingEmptySubsequences: false).flatMap { line -> [String] in
             guard line.hasPrefix("USAGE: ") || line.hasPrefix("Usage: ") else { return [String(line)] }
-            // A no-break space keeps each option with its value.
+            // Join each option to its value with a no-break space, so that wrapping does not separate them.
             let joined = String(line).replacing(" <", with: "\u{A0}<")
             let lines = wrapped(joined, to: (Output.terminalColumns ?? 80) - 7)
             return (lines.prefix(1) + lines.dropFirst().map { "       " + $0 }).map {

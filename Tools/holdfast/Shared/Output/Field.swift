@@ -24,7 +24,7 @@ extension FieldValue where Self: Numeric {
 }
 
 extension UInt64: FieldValue {
-    // A list can have millions of numbers, and an interpolation takes several times as long.
+    // Avoid string interpolation, which is several times slower; a listing can contain millions of numbers.
     var text: String { String(self) }
 }
 
@@ -59,16 +59,17 @@ extension JSON: FieldValue {}
 struct Field {
     /// The name in JSON; nil for a field that appears only in tables.
     private(set) var name: String?
-    /// The original name, which CSV headers use even if the field is omitted from JSON.
+    /// The field's JSON name, which CSV headers use; unlike `name`, it is kept if the field is omitted from JSON.
     private(set) var label: String?
     let json: JSON
     /// The table's column, or the title of a line; nil for a field that only JSON has.
     private(set) var column: Column?
     let text: String
 
-    /// `title`: The title in a table; by default, `name`.
+    /// Makes a field that appears both in JSON and in tables.
     ///
-    /// `text`: The value's text in a table.
+    /// `title`: The title in a table; by default, `name`.
+    /// `text`: The value's text in a table; by default, `value.text`.
     init<Value: FieldValue>(_ name: String, _ value: Value, as title: String? = nil, _ text: String? = nil) {
         (self.name, label, json, self.text) = (name, name, value.json, text ?? value.text)
         column = Column(title: title ?? name, isNumber: Value.isNumber)
@@ -96,10 +97,10 @@ struct Field {
         }
     }
 
-    /// Makes a field for the labels of problems, which only tables have.
+    /// Makes the `flags` column of a table, which lists problems such as `paused`; JSON does not have this field.
     init(flags: [String]) {
         self.init(text: "flags", flags.isEmpty ? "-" : flags.joined(separator: ","))
-        // No yellow, because it is unreadable on a light background.
+        // Show a needed resync in red, and other flags in magenta, since yellow is unreadable on a light background.
         column?.paint = { style, cell, padded in
             cell == "-" ? padded : cell.contains("esync") ? style.red(padded) : style.magenta(padded)
         }
@@ -122,7 +123,7 @@ struct Field {
         return field
     }
 
-    /// The same field, which a terminal leaves out if it is too narrow; those with the lowest `rank` go first.
+    /// The same field as a column that is omitted if the terminal is too narrow; the lowest `rank` is omitted first.
     func optional(rank: Int) -> Field {
         var field = self
         field.column?.rank = rank
@@ -162,7 +163,7 @@ extension Format {
         try output.flush()
     }
 
-    /// Prints a short list.
+    /// Prints a list whose rows are all in memory already.
     func print(rows: [[Field]]) throws {
         let printer = ListPrinter(self)
         for row in rows { try printer.row(row) }

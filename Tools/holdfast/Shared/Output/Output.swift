@@ -9,7 +9,7 @@ enum Format: String, CaseIterable, ExpressibleByArgument, Sendable {
     var isJSON: Bool { self == .json || self == .jsonl }
 }
 
-/// The formats of a subcommand whose output would lose information as CSV.
+/// The values of `--format` for a subcommand that does not offer CSV, because CSV would lose information.
 enum StreamFormat: String, CaseIterable, ExpressibleByArgument, Sendable {
     case table, json, jsonl
 
@@ -46,9 +46,9 @@ final class Output {
 
     private let file = File.standardOutput
     private var buffer: [UInt8] = []
-    /// Bytes that were written to standard output.
+    /// The number of bytes that have been written to standard output.
     private(set) var taken = 0
-    /// Bytes that were printed, including those still in the buffer.
+    /// The number of bytes that have been printed, including those still in the buffer.
     var printed: Int { taken + buffer.count }
 
     /// Prints a line; the buffer is written at the next ``flush()`` or when it is full.
@@ -66,7 +66,7 @@ final class Output {
 
     func text(_ text: String) { buffer.append(contentsOf: text.utf8) }
 
-    /// Prints lines, and writes them at once.
+    /// Prints lines, and flushes the buffer.
     func print(_ lines: [String]) throws {
         for text in lines { try line(text) }
         try flush()
@@ -103,7 +103,7 @@ final class Output {
         return false
     }
 
-    /// How long to wait for a reader that closes the pipe early, such as `head`.
+    /// How long a pipe must stay open after it was read empty; this detects a reader that exits early, such as `head`.
     private static let lingerMilliseconds: CInt = 100
 
     private static func failure(_ error: SystemError) -> Failure {
@@ -113,7 +113,7 @@ final class Output {
 
 func errorOutput(_ text: String) {
     PassProgress.erase()
-    // An error here cannot be reported anywhere.
+    // Ignore a failed write to standard error, because there is nowhere else to report it.
     try? File.standardError.write(Array((text + "\n").utf8))
 }
 
@@ -121,7 +121,7 @@ enum ColorChoice: String, CaseIterable, ExpressibleByArgument, Sendable {
     case auto, always, never
 }
 
-/// Colours for text: by default only on a terminal, and without `NO_COLOR`.
+/// Adds ANSI colours to text; by default only if standard output is a terminal and `NO_COLOR` is not set.
 struct Style {
     private let isOn: Bool
 

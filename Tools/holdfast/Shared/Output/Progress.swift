@@ -8,25 +8,28 @@ struct Progress {
     private let isWanted = File.standardError.isTerminal
     private let started = System.monotonicNanoseconds
     private let commandStarted: UInt64
-    /// When the line was last drawn; 0 while it is not on the screen.
+    /// The monotonic time in nanoseconds at which the progress line was last drawn; 0 while it is not on the screen.
     private(set) var printed: UInt64
 
     private static let second: UInt64 = 1_000_000_000
 
-    /// Starts the measurement; `total` is the final value of `done`, nil where it is unknown.
+    /// Starts to measure progress; `total` is the amount of work that `done` counts towards, or nil if it is unknown.
     ///
-    /// `commandStarted`, `printed`: Set if this line replaces the line of an earlier pass.
+    /// `commandStarted`, `printed`: When the command began and when the line was last drawn, if this line replaces that
+    /// of an earlier phase of the same command.
     init(_ unit: String, total: Int64? = nil, commandStarted: UInt64? = nil, printed: UInt64 = 0) {
         (self.unit, self.total, self.printed) = (unit, total, printed)
         self.commandStarted = commandStarted ?? started
     }
 
-    /// Reports that `count` units are finished, and `done` of the total.
+    /// Updates the line if `count`, the number of finished items, is a multiple of 64.
+    ///
+    /// `done`: The progress towards the total, which may be in another unit, such as bytes.
     mutating func note(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
         if count.isMultiple(of: 64) { noteStep(count, done: done, of: newTotal) }
     }
 
-    /// Like `note`, but checks the clock on every call, which suits long steps.
+    /// Like `note`, but for any `count`, which suits callers that report rarely; it redraws at most every 100 ms.
     mutating func noteStep(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
         guard isWanted else { return }
         let now = System.monotonicNanoseconds
@@ -65,7 +68,7 @@ enum PassProgress {
     private static let state = Lock<State?>(nil)
     private static let started = System.monotonicNanoseconds
 
-    /// Runs `body`, and shows the progress of its passes on a terminal.
+    /// Runs `body`, and shows on a terminal the progress of each of its passes over a store, such as a read or a copy.
     static func showing(_ body: () async throws -> Void) async rethrows {
         _ = started
         defer { erase() }
@@ -88,7 +91,7 @@ enum PassProgress {
     /// Erases the line, so that other output can follow.
     static func erase() { state.withLock { $0?.progress.end() } }
 
-    /// How far a copy has got, for the report after a signal; nil during other passes.
+    /// The percentage of a store copy that is done, for the report after a signal; nil if the last pass was not a copy.
     static var copiedPercent: UInt64? {
         state.withLock { $0.flatMap { $0.pass == .copy ? $0.done * 100 / max(1, $0.total ?? 1) : nil } }
     }

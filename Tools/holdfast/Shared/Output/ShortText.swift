@@ -1,6 +1,6 @@
 import TextFormats
 
-// Short texts, for tables.
+// Compact formatting of durations and percentages, and measuring and wrapping of text, for tables.
 
 /// A duration in at most seven characters.
 func shortDuration(_ milliseconds: Double) -> String {
@@ -25,7 +25,7 @@ func shortDuration(_ milliseconds: Double) -> String {
 func percentText(_ share: Double) -> String {
     guard share < 99.995 else { return ">9999%" }
     let percent = max(0, share) * 100
-    // Show 100 % only for a full limit, and 0 % only for an empty one.
+    // Never round to 100 % unless the fraction has reached 1, or to 0 % unless it is exactly 0.
     if share < 1, percent > 99 { return "99%" }
     return percent > 0 && percent < 1 ? "<1%" : "\(Int(percent))%"
 }
@@ -56,7 +56,7 @@ private func columnCount(_ scalar: Unicode.Scalar) -> Int {
 
 /// Breaks text at spaces into lines of at most `width` columns, where that is possible.
 ///
-/// A command stays on one line, so that it can be copied.
+/// Text that begins with "holdfast " is a command, and stays on one line so that it can be copied.
 func wrapped(_ text: String, to width: Int?) -> [String] {
     guard let width, columnCount(text) > width, !text.hasPrefix("holdfast ") else { return [text] }
     var lines: [String] = []

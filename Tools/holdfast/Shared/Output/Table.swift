@@ -8,7 +8,7 @@ struct Column {
     var isNumber = false
     /// Set for a column that a narrow terminal may leave out; see ``Field/optional(rank:)``.
     var rank: Int?
-    /// Colours a cell; gets its text, and the same text with padding.
+    /// Returns a cell's `padded` text in a colour that is chosen from its unpadded text, `cell`.
     var paint: (@Sendable (Style, _ cell: String, _ padded: String) -> String)?
 }
 
@@ -17,10 +17,10 @@ struct Column {
 final class ListPrinter {
     private let output: Output
     private let format: Format
-    /// Taken from the first row.
+    /// The table's columns, which the fields of the first row define.
     private var columns: [Column] = []
     private let style: Style
-    /// The rows from which the widths are computed; nil once the widths are known.
+    /// The first rows, buffered until the column widths have been computed from them; nil after that.
     private var waiting: [[String]]? = []
     private var widths: [Int] = []
     /// The indices of the columns that are printed.
@@ -64,7 +64,7 @@ final class ListPrinter {
         }
     }
 
-    /// Writes the rows so far; the widths of a table are computed from them and stay fixed.
+    /// Writes the rows so far; for a table, the first flush fixes the column widths for all later rows.
     func flush() throws {
         if count > 0, format == .table { try measure() }
         try output.flush()
@@ -148,12 +148,13 @@ extension ClosedRange<UInt64> {
     /// The first and last position, as fields of a JSON object.
     var members: [(String, JSON)] { [("first", lowerBound.json), ("last", upperBound.json)] }
 
-    /// Positions, as text for a user.
+    /// The range of positions as text, such as "3-7", or "3" for a single position.
     var text: String { lowerBound == upperBound ? "\(lowerBound)" : "\(lowerBound)-\(upperBound)" }
 }
 
 extension [ClosedRange<UInt64>] {
-    /// Adds a position after all others.
+    /// Adds a position above all existing ones, extending the last range if it is adjacent or else starting a new
+    /// range.
     mutating func extend(by position: UInt64) {
         guard let last, last.upperBound + 1 == position else { return append(position...position) }
         self[count - 1] = last.lowerBound...position
@@ -173,7 +174,7 @@ func bytesText(_ count: UInt64) -> String {
     return unit == "B" ? "\(count) B" : "\(decimal(value)) \(unit)"
 }
 
-/// A count with its noun; `many` is the plural where it is not `one` with an s.
+/// A count with its noun, such as "2 writes"; `many` is the plural, and defaults to `one` followed by an "s".
 func counted(_ count: UInt64, _ one: String, _ many: String? = nil) -> String {
     count == 1 ? "1 \(one)" : "\(count) \(many ?? one + "s")"
 }

@@ -39,7 +39,7 @@ struct ClosedStore {
     /// Returns nil if no lock is needed because no process can write to the store.
     static func lock(_ path: String, otherwise: String) throws -> DirectoryLock? {
         let data = path + "/" + DataFile.name
-        // A directory without a store gets no LOCK.
+        // Do not create a LOCK file in a directory that has no store.
         guard FileSystem.exists(data) else { return nil }
         do {
             switch try DirectoryLock.attemptShared(path, beside: data, WaitOption.patience(with: path)) {

@@ -21,7 +21,7 @@ struct RemoteNode: ServiceConnection {
         return text.hasPrefix("http://") || text.hasPrefix("https://")
     }
 
-    /// Refuses an invalid URL, or one for a subcommand that cannot use it.
+    /// Throws if the URL is invalid, or if the running subcommand needs a local directory instead of a URL.
     static func check(_ url: String) throws {
         if let subcommand = HoldfastTool.subcommand, localSubcommands.contains(subcommand) {
             throw ValidationError("'\(subcommand)' needs a store's directory, not a URL. Run it on the node's machine.")
@@ -69,7 +69,7 @@ struct RemoteNode: ServiceConnection {
 
 /// A way to send requests to the process that has a store open.
 protocol ServiceConnection: Sendable {
-    /// Whether the service can be behind its log.
+    /// Whether the service may be a replica that lags behind its log, so that a read needs a read barrier first.
     var isReplica: Bool { get }
 
     func ask(_ request: ControlMessage, within milliseconds: Int64) throws(HoldfastError) -> ControlMessage

@@ -9,12 +9,12 @@ import TextFormats
 /// Why the files of a running replica may lack acknowledged writes.
 struct Staleness {
     var reason: String
-    /// Whether a retry can succeed, which is the case if this user can reach the replica's control socket.
+    /// Whether a retry can succeed; false if the replica has no control socket that this user can use.
     var isTemporary: Bool
 
-    /// Fails a command whose output must be a complete copy of the store, such as a backup.
+    /// Throws if a retry could bring the replica up to date; for commands whose output must be a complete copy.
     ///
-    /// `result`: The name of that output, for the message.
+    /// `result`: The name of that output in the message, such as "The backup".
     func throwIfTemporary(_ result: String) throws {
         guard isTemporary else { return }
         throw Failure(
@@ -40,7 +40,7 @@ extension StorePath {
         return staleness
     }
 
-    /// Opens the store for reading, with every write that was acknowledged before.
+    /// Opens the store for reading, after waiting for a running replica to flush all acknowledged writes to its files.
     func openReader() throws(HoldfastError) -> StoreReader {
         waitForReplica()
         return try StoreLocation(given).openReader()

@@ -34,7 +34,7 @@ final class StoreAccess: StoreReading {
 
     private var present: any Control { control.withLock { $0 } }
 
-    /// Whether this process has the store open, so that others must wait.
+    /// Whether this process opened the store itself, and so holds its lock, rather than connecting to a service.
     var isOwn: Bool { present is LocalControl }
     /// Whether requests go to a control socket, where the service may be running an earlier release.
     var usesSocket: Bool { present is ServiceControl }
@@ -69,9 +69,9 @@ final class StoreAccess: StoreReading {
 
     /// Claims a queue for this client, and returns the entries at its head.
     ///
-    /// `interrupts`: Whether to suspend the service's own delivery of the queue. If false, this throws if the service
-    /// is delivering it.
-    /// `position`: Reads ahead of the cursor, starting at this position.
+    /// `interrupts`: Whether to suspend the service's own delivery of the queue. If false, the call throws if the
+    /// service is delivering the queue.
+    /// `position`: If given, the entries are read from this position instead of from the head, to prefetch a batch.
     func head(
         of region: RegionID,
         from position: UInt64? = nil,
@@ -112,7 +112,7 @@ final class StoreAccess: StoreReading {
         }
     }
 
-    /// Waits for a moment; false if the task is cancelled.
+    /// Sleeps for 20 ms; returns false if the task is cancelled.
     private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(20))) != nil }
 
     private static func reach(
@@ -138,7 +138,8 @@ final class StoreAccess: StoreReading {
             } catch {
                 guard error.code == .inUse, mayWait else { throw error }
             }
-            // The other process may be a service that is just opening the store.
+            // Wait for the store's lock, but stop as soon as a control socket appears: the lock's holder may be a
+            // service that is still starting, and the next iteration can then connect to it.
             try await onQueue(DispatchQueue(label: "holdfast.wait")) { () throws(HoldfastError) in
                 try WaitOption.reserve(place.store, endsBySignals: endsBySignals) {
                     isInterrupted() || ControlClient.isListening(in: place.socket)
@@ -194,10 +195,10 @@ private struct ServiceControl: Control {
     let codec: FrameCodec
     private let path: String
     private let client: ControlClient
-    /// Runs one call of the client at a time.
+    /// The serial queue on which the client's blocking calls run, one at a time.
     private let queue: DispatchQueue
 
-    /// Returns nil if no service listens.
+    /// Connects to the control socket of the store at `path`; returns nil if no service listens on it.
     static func connect(_ path: String) async throws(HoldfastError) -> Self? {
         let (place, queue) = (StoreLocation(path), DispatchQueue(label: "holdfast.client"))
         return try await onQueue(queue) { () throws(HoldfastError) in
@@ -247,9 +248,9 @@ private struct ServiceControl: Control {
 private struct RemoteControl: Control {
     let codec: FrameCodec
     private let node: RemoteNode
-    /// The node's time minus this machine's boot clock.
+    /// The node's time minus this machine's elapsed time since boot; adding the elapsed time gives the node's time.
     private let zero: Timestamp
-    /// Runs the blocking calls.
+    /// The serial queue on which the blocking HTTP requests run.
     private let queue: DispatchQueue
 
     static func connect(_ url: String) async throws(HoldfastError) -> Self {

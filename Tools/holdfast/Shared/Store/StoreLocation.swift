@@ -2,10 +2,10 @@ import Holdfast
 import Platform
 import TextFormats
 
-/// Where the files and the socket are for a path on the command line.
+/// Resolves a path from the command line to the directories of the store's files and of its control socket.
 ///
-/// The path names a store, a replica's directory, or the directory of `holdfast-node`. A replica gets a new store with
-/// each snapshot.
+/// The path names a store, a replica's directory, or the directory of `holdfast-node`. The two directories differ for a
+/// replica, which switches to a new store subdirectory whenever it installs a snapshot.
 struct StoreLocation: Sendable {
     /// The directory with `data.mdb`.
     let store: String
@@ -28,7 +28,7 @@ struct StoreLocation: Sendable {
         (store, socket) = (path, Self.current(parent) == real ? parent : path)
     }
 
-    /// Opens the store for reading, as it is now.
+    /// Opens the store for reading, without waiting for a replica to catch up with its log.
     func openReader() throws(HoldfastError) -> StoreReader {
         isRemote ? try RemoteNode(store).openReader() : try StoreReader.open(store)
     }

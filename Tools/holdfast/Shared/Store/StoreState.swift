@@ -15,10 +15,10 @@ struct StoreState: Sendable {
         wal = try view.wal()
     }
 
-    /// The store's time as a reader computes it.
+    /// The store's current time, computed from the time of its last commit and this machine's clock.
     var now: Timestamp { readingTime(machine.time, superblock.clock) }
 
-    /// Refuses a region that the store at `path` does not have.
+    /// Throws `unknownRegion` if a region is given and the store does not have it; `path` is for the error.
     func check(_ region: RegionID?, _ path: String) throws(HoldfastError) {
         guard let region, !queues.contains(where: { $0.region == region }) else { return }
         throw .unknownRegion(region).at(path)
@@ -89,7 +89,7 @@ extension FailoverMachine.Snapshot {
     func silenceMilliseconds(_ status: RegionStatus) -> Int64 { max(0, time.milliseconds(since: status.lastSeen)) }
 }
 
-/// The store's time for a reader: the time at which the store would continue if it were opened now.
+/// The time that the store's clock would show if the store were opened now; `stored` is the last committed time.
 func readingTime(_ stored: Timestamp, _ clock: StoreClock?) -> Timestamp {
     let reading = SystemTime().reading
     return StoreClock.resumed(clock, stored: stored, oldest: nil, reading).clock.now(reading.elapsed)
