@@ -2,7 +2,7 @@ private import Platform
 
 /// Reports the progress of a long scan of a store to the process-wide observer, if one is registered.
 package enum StoreProgress {
-    /// What a pass counts; one operation can make several passes.
+    /// A phase of a long operation; the raw value names the unit in which the phase reports its progress.
     package enum Pass: String, Sendable {
         case copy = "rows copied"
         case check = "blocks checked"
@@ -16,7 +16,7 @@ package enum StoreProgress {
     /// Receives the progress of a pass; `total` is nil if it is unknown.
     package typealias Observer = @Sendable (_ pass: Pass, _ done: UInt64, _ total: UInt64?) -> Void
 
-    /// Hides the function type from generic code.
+    /// Wraps the observer in a struct, so that the generic `Lock` does not store a function type directly.
     ///
     /// Swift would otherwise wrap the stored closure in one more thunk on each access through the lock. A task-local
     /// value is not an option, because Swift 6.3 miscompiles one that has a function type.

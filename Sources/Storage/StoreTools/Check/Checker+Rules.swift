@@ -19,7 +19,7 @@ extension Checker {
         for table in tables {
             guard view.has(table) else { continue }
             try view.read(table) { (key, value) throws(FormatError) in
-                // The code that reads a row reports a wrong checksum.
+                // Skip a row with a wrong checksum: the check that decodes its table reports that.
                 if let fields = try? Row.open(value, key: key, in: table) {
                     try RowRules.check(key, fields, in: table)
                 }
@@ -33,7 +33,7 @@ extension Checker {
         try checkLog(view)
     }
 
-    /// Checks that each queue has its own number below the next free one, and that no table is missing.
+    /// Checks that each queue's number is unique and below the next free queue number, and that no table is missing.
     private mutating func checkNumbers(_ view: borrowing StoreView, _ rows: [(RegionID, RegionRow)]) {
         let next = view.superblock.nextQueue
         var owners: [UInt32: RegionID] = [:]

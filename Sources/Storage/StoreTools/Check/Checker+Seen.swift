@@ -40,10 +40,10 @@ extension Checker {
             let most = "\(StoreLimits.seenRangesMax) and \(StoreLimits.seenIncarnationsMax)"
             note("seen", table, "\(what); the maximum is \(most).", region: region)
         }
-        // A floor means that old identities were deliberately evicted from the deduplication window. Without one,
-        // missing identities are still only a warning, because a recovery that could not salvage them leaves the same
-        // state. If a damaged page hides rows, another check reports an error, because the tree then has fewer rows
-        // than LMDB's count.
+        // Warn if the table has fewer identities than the queue has accepted, unless it has a floor, which means that
+        // old identities were deliberately evicted. This is not an error, because a recovery that could not salvage the
+        // identities leaves the same state. If a damaged page hides rows, another check reports an error, because the
+        // tree then has fewer rows than LMDB's count.
         let noted = seen.values.reduce(0) { $0 &+ $1.count }
         if floors.isEmpty, noted < row.counters.accepted {
             let message =

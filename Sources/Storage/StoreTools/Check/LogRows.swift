@@ -12,7 +12,7 @@ struct LogRows {
 
     private var applied: RaftRows.Applied?
     private var sessions: [Session: RaftRows.Session] = [:]
-    /// The sequences with an outcome or a staged part, by session.
+    /// For each client session, the sequence numbers of the commands with a stored outcome or a stored part.
     private var sequences: [Session: Set<UInt64>] = [:]
     private var sum = Hash128.zero
     private var partBytes: UInt64 = 0

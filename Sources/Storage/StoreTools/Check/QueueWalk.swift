@@ -24,14 +24,14 @@ struct QueueWalk {
     /// The gaps that the table `lost` lists.
     private let ranges: [LostRange]
     private let gaps: QueueGaps
-    /// The chain's digest after each gap, by the gap's last position.
+    /// The hash chain's digest after each gap in the queue, keyed by the gap's last position.
     private let anchors: [UInt64: Hash128]
     private(set) var findings: [Finding] = []
     private(set) var identities: QueuedIdentities
 
-    /// The next expected position; nil before the first block.
+    /// The position at which the next block should begin; nil before the first block.
     private var next: UInt64?
-    /// The digest chain so far; nil where it is unknown.
+    /// The hash chain's digest after the blocks checked so far; nil if it is unknown, for example after damage.
     private var chain: Hash128?
     private var entries: UInt64 = 0
     private var rawBytes: UInt64 = 0
@@ -85,7 +85,8 @@ struct QueueWalk {
             block = try stored.verified()
         } catch {
             isDamaged = true
-            // The next block, or the end of the queue, shows where the damaged block ends.
+            // The damaged block's last position is unknown, so remember its finding and complete it at the next
+            // readable block or at the end of the queue.
             damaged = (findings.count, position)
             if next == nil { next = position }
             return note("block", "The block at position \(position): \(error.description).", position)
@@ -93,7 +94,8 @@ struct QueueWalk {
         checkPlace(block.header, decodes: decodes)
         next = block.header.lastPosition + 1
         guard decodes else {
-            // The quick level skips the blocks in between, so the chain is unknown.
+            // The quick level decodes no entries and reads only the first and last block, so it cannot follow the hash
+            // chain.
             chain = nil
             return
         }
@@ -187,7 +189,7 @@ struct QueueWalk {
         }
     }
 
-    /// Compares the results of the walk with the region's row.
+    /// Finishes the check of the queue, by comparing the totals and the final digest with those in the region's row.
     mutating func end(isFull: Bool, blocks: Int) {
         let end = next ?? row.headPosition
         if damaged != nil, closeDamaged(from: end, before: row.nextPosition) || !isFull { return }
@@ -203,7 +205,7 @@ struct QueueWalk {
                 + "position \(row.headPosition) to before \(row.nextPosition)."
             note("counters", message)
         }
-        // Damage also changes the sums, but was already reported.
+        // Skip the comparison of digest and totals after damage: they would differ, and the damage is already reported.
         guard isFull, !isDamaged else { return }
         // If the queue ends with lost positions, the row holds the digest after the last remaining entry. An operator's
         // removal leaves the row's digest unchanged, so in that case it must equal the anchor of the last gap.

@@ -9,7 +9,7 @@ internal import ReplayStore
 struct QueuedIdentities {
     typealias Number = SeenRanges.Number
 
-    /// The findings for one origin, each with the first write that it applies to.
+    /// The first duplicate and the first unrecorded write found among the queued writes of one origin.
     struct Origin {
         private(set) var twice: Number?
         private(set) var unrecorded: Number?
@@ -54,7 +54,7 @@ struct QueuedIdentities {
     /// The index of the most recently used origin, which saves a dictionary lookup for most entries.
     private var current = 0
 
-    /// `seen`: The identities that the queue has recorded, by origin.
+    /// Creates a checker for a queue whose deduplication table has the identities `seen`, by origin.
     init(_ seen: [RegionID: SeenRanges]) { self.seen = seen }
 
     mutating func add(_ identity: WriteIdentity) {

@@ -25,13 +25,13 @@ package enum StoreCheck {
         case warning
     }
 
-    /// One problem.
+    /// One problem that a check has found in a store.
     package struct Finding: Sendable, Hashable {
         /// A short, stable identifier of the problem, for scripts.
         package var code: String
         package var severity: Severity
         package var region: RegionID?
-        /// The first affected position.
+        /// The first queue position that the problem affects; nil if it concerns no particular entries.
         package var first: UInt64?
         package var last: UInt64?
         /// The table with the problem.

@@ -13,7 +13,7 @@ extension IdentityRange {
     /// The number of sequences minus one; the count of the full range would overflow `UInt64`.
     package var countLessOne: UInt64 { last - first }
 
-    /// Adds `identity` if it directly follows the last one; returns whether it did.
+    /// Extends the range by `identity` if that directly follows the range's end; returns whether the range grew.
     mutating func extend(by identity: WriteIdentity) -> Bool {
         guard origin == identity.origin, incarnation == identity.incarnation, last < .max, last + 1 == identity.sequence
         else { return false }
@@ -56,7 +56,7 @@ package struct IdentitySet: Sendable {
         settle()
     }
 
-    /// Adds a range, in any order; call ``settle()`` after the last.
+    /// Adds a range of identities; ranges may come in any order, but call ``settle()`` before querying the set.
     package mutating func insert(_ range: IdentityRange) {
         let life = Life(origin: range.origin, incarnation: range.incarnation)
         ranges[life, default: []].join(range.first...range.last)
@@ -93,7 +93,7 @@ package struct IdentitySet: Sendable {
         floors[origin] = max(floors[origin] ?? floor, floor)
     }
 
-    /// Sorts and merges the ranges, and removes identities at or below the floors.
+    /// Sorts and merges the ranges, and removes identities at or below their origin's floor, which count as evicted.
     package mutating func settle() {
         for (life, all) in ranges {
             var kept = all
@@ -123,7 +123,7 @@ package struct IdentitySet: Sendable {
         return ranges.values.joined().reduce(0) { $0 &+ ($1.upperBound &- $1.lowerBound &+ 1) }
     }
 
-    /// The equivalent rows of a table `seen`, without checksums.
+    /// The set encoded as rows of a queue's deduplication table `seen`, without checksums.
     var rows: [(key: [UInt8], fields: [UInt8])] {
         var rows: [(key: [UInt8], fields: [UInt8])] = []
         for (life, ranges) in ranges {

@@ -10,13 +10,13 @@ final class QueueOutline {
     let row: RegionRow
     /// The identities that the queue has accepted.
     let seen: IdentitySet
-    /// The queued positions of each block, in order.
+    /// For each block in order, the range of its positions that are still queued.
     private(set) var blocks: [ClosedRange<UInt64>] = []
     private var index = IdentityIndex()
     private let reader: StoreReader
-    /// A read-ahead cache of consecutive blocks, and the index of the first one.
+    /// A read-ahead cache of consecutive blocks; `start` is the index of the first cached block within the queue.
     private var window: (start: Int, blocks: [VerifiedBlock]) = (0, [])
-    /// The block in which the last search found a write; the next search starts there, because it usually matches.
+    /// The index of the block in which the last search found a write; the next write is usually there or just after.
     private var hint = 0
 
     /// Reads a region's queue once; returns nil if the store does not have the region.
@@ -68,7 +68,7 @@ final class QueueOutline {
         return hashes
     }
 
-    /// What happened to a write that is not queued here.
+    /// Whether a write that is not in this queue has left it, was never accepted, or is too old for that to be known.
     func fate(of identity: WriteIdentity) -> StoreDiff.Other {
         seen.contains(identity) ? .left : seen.mayHaveForgotten(identity) ? .forgotten : .never
     }

@@ -9,13 +9,14 @@ package enum StoreDiff {
 
     /// The kind of a difference.
     package enum Kind: String, Sendable, Hashable {
-        /// The writes are queued in this store, but not in the other.
+        /// The writes are queued in the store that the item's `side` names, but not in the other store.
         case queued
-        /// The writes were accepted and have left the queue in this store, but the other never accepted them.
+        /// The writes have passed through the queue of the store that `side` names, but the other store never accepted
+        /// them.
         case left
         /// The same identities are queued in both stores, but with different content; enqueue times are ignored.
         case content
-        /// Only this store has the region.
+        /// Only the store that the item's `side` names has the region.
         case region
     }
 
@@ -29,14 +30,14 @@ package enum StoreDiff {
         case forgotten
     }
 
-    /// A range of writes with consecutive sequences.
+    /// One difference between the stores: a range of writes with consecutive sequence numbers, or a whole region.
     package struct Item: Sendable, Hashable {
         package var kind: Kind
         /// The store that has the writes.
         package var side: Side
-        /// The range; nil for a whole region.
+        /// The identities of the writes; nil if the difference is that only one store has the region.
         package var range: IdentityRange?
-        /// The positions of the writes, where positions are comparable between the stores.
+        /// The queue positions of the writes; nil unless both stores number these entries in the same way.
         package var positions: ClosedRange<UInt64>?
         /// What happened to the writes in the other store; nil where `kind` implies it.
         package var other: Other?
@@ -92,7 +93,7 @@ package enum StoreDiff {
         return same
     }
 
-    /// Reports the writes that `here` has and `there` lacks, and for the first side those whose content differs.
+    /// Reports the writes that `here` has and `there` lacks; if `side` is `first`, also those whose content differs.
     private static func compare(
         _ side: Side,
         _ here: QueueOutline,
@@ -108,7 +109,8 @@ package enum StoreDiff {
             if item.kind == .content || item.positions?.upperBound ?? 0 > comparable { item.positions = nil }
             try body(item)
         }
-        // The queued writes that this store has recorded as accepted, and that the other store never accepted.
+        // Collects the writes that are queued in `here` and that `there` never accepted, so that the final loop does
+        // not report them a second time.
         var queued = IdentitySet()
         for (number, positions) in here.blocks.enumerated() {
             StoreProgress.note(
@@ -116,7 +118,8 @@ package enum StoreDiff {
                 positions.upperBound - here.row.headPosition,
                 of: here.row.nextPosition - here.row.headPosition
             )
-            // Equal chains mean equal entries at equal positions.
+            // Skip a block that both queues still hold and up to which their hash chains agree: its entries are
+            // identical.
             if positions.upperBound <= same ?? 0, positions.lowerBound >= there.row.headPosition, !there.row.hasGaps {
                 continue
             }
@@ -157,7 +160,7 @@ extension StoreDiff.Item {
 }
 
 extension StoreView {
-    /// The parts of the controller's rows that the digest covers.
+    /// The controller's rows without their times, which is the form in which the store's digest covers them.
     fileprivate func controllerStates() throws(HoldfastError) -> [[UInt8]: [UInt8]] {
         var states: [[UInt8]: [UInt8]] = [:]
         for (key, fields) in try controllerRows() { states[key] = ControllerRows.timeless(key, fields) }

@@ -40,7 +40,7 @@ package struct StoreDigest: Sendable, Hashable {
             fields.append(bigEndian: digest.low)
             sum.take(.region, Key.region(region), fields)
         }
-        // The remaining rows belong to queues that were removed.
+        // The rows of the table `lost` that no region has claimed above belong to queues that were removed.
         for owner in ledger.keys.sorted() { for item in ledger[owner] ?? [] { sum.take(.lost, item.key, item.fields) } }
         whole = sum.digest
     }
@@ -84,12 +84,12 @@ private struct LedgerOwner: Hashable, Comparable {
 }
 
 extension RegionRow {
-    /// The fields that do not depend on how the blocks are stored.
+    /// The encoded row with the queue number and stored size set to zero, since equivalent stores can differ in those.
     fileprivate var logicalFields: [UInt8] {
         var row = self
         row.number = 0
         row.storedBytes = 0
-        // The field has no meaning in an empty queue, and can have any value there.
+        // An empty queue can have any value as the time of its oldest entry, so normalise that to zero.
         if row.entries == 0 { row.oldestEnqueuedAt = Timestamp(milliseconds: 0) }
         return row.encoded()
     }

@@ -8,7 +8,7 @@ internal import ReplayStore
 /// Blocks and dictionaries are excluded, because a copy may re-encode them. The digest chain's value in the region's
 /// row verifies the entries instead. The superblock is compared separately.
 struct CarriedRows: Sendable, Equatable {
-    /// A sum that does not depend on the order of the rows.
+    /// The row count and the sum of the row hashes of one table, which do not depend on the order of the rows.
     struct Sum: Sendable, Equatable {
         var rows: UInt64 = 0
         var high: UInt64 = 0
@@ -19,7 +19,7 @@ struct CarriedRows: Sendable, Equatable {
 
     init() {}
 
-    /// Computes the sums of the store that `view` reads.
+    /// Computes the checksums of the store that `view` reads; the table `raft` is included only if `withLog` is true.
     init(_ view: borrowing StoreView, withLog: Bool = true) throws(HoldfastError) {
         let regions = try view.regionRows()
         let known = Set(regions.map(\.1.number))
@@ -57,7 +57,7 @@ struct CarriedRows: Sendable, Equatable {
         sums[table] = sum
     }
 
-    /// Adds a region's row, without the size of its blocks.
+    /// Adds a region's row to the checksum, ignoring its stored size, which changes when a copy re-encodes blocks.
     mutating func take(_ region: RegionID, _ row: RegionRow) {
         var row = row
         row.storedBytes = 0

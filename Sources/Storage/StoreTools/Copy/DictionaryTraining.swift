@@ -8,14 +8,15 @@ enum DictionaryTraining {
     ///
     /// With its checksum, it fits into one page of 4 KiB, of which LMDB uses 16 bytes itself.
     private static let bytesMax = (4 << 10) - 16 - Row.checksumSize
-    /// More samples do not improve the dictionary, and fewer than the minimum do not produce a useful one.
+    /// The target number of training samples, beyond which the dictionary does not improve, and the useful minimum.
     private static let samplesWanted = 500
     private static let samplesMin = 100
     /// The maximum number of entries in a sample.
     ///
-    /// Of 1, 4 and 16 entries, 16 gave the smallest blocks, even for blocks of one entry.
+    /// In measurements with 1, 4 and 16 entries per sample, 16 gave the smallest blocks, even for blocks of one entry.
     private static let sampleEntriesMax = 16
-    /// Larger entries are skipped, because each is a separate block.
+    /// The size limit in bytes for an entry in a sample; a larger entry is left out, because it fills a block by
+    /// itself.
     private static let entryBytesMax = FrameContent.bytesTarget
     /// The maximum total size of the samples in bytes.
     private static let samplesBytesMax = 16 << 20

@@ -15,7 +15,7 @@ package struct Restoration: Sendable, Hashable {
     private let identity: StoreID
     /// If set, the new store's epoch exceeds both this value and the source's epoch; nil keeps the source's epoch.
     private let epochSeen: UInt64?
-    /// Nil for a local store.
+    /// The replicated log of which the restored store becomes the first replica; nil to restore a local store.
     package var log: Log?
     /// Whether the original store may have accepted writes after the source was copied, as is true of any backup.
     package var mayLackWrites = true
@@ -50,7 +50,8 @@ package struct Restoration: Sendable, Hashable {
         }
         var rows: [(table: Table, key: [UInt8], fields: [UInt8])] = []
         if let log { rows.append((.raft, RaftRows.appliedKey, log.applied.encoded())) }
-        // With write-ahead replication, no region is marked: each database reports its own log position instead.
+        // Mark every region except the primary as needing a resync, because the backup may lack writes for it.
+        // Write-ahead replication does not need the mark, because each database reports its own log position.
         if mayLackWrites, !view.superblock.hasWAL {
             for (region, var row) in regions where region != machine.actingPrimary {
                 row.needsResync = true

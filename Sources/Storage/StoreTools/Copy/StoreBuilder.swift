@@ -65,7 +65,7 @@ package final class StoreBuilder {
         try putRaw(Row.seal(fields, key: key, in: table), key: key, in: table)
     }
 
-    /// Adds a value unchanged.
+    /// Adds a value that already has its checksum, such as a block or a row in its stored form.
     package func putRaw(_ value: [UInt8], key: [UInt8], in table: Table) throws(HoldfastError) {
         let put = if let mistake { mistake(table, key, value) } else { value as [UInt8]? }
         guard let value = put else { return }

@@ -7,19 +7,19 @@ package import ReplayStore
 package enum StoreCompact {
     /// The result of a compaction.
     package struct Report: Sendable, Hashable {
-        /// The size of the data file before, in bytes.
+        /// The size of the data file before the compaction, in bytes.
         package var bytesBefore: Int64 = 0
-        /// The size of the data file after, in bytes.
+        /// The size of the data file after the compaction, in bytes.
         package var bytesAfter: Int64 = 0
         /// The number of queued entries.
         package var entries: UInt64 = 0
-        /// The number of blocks before.
+        /// The number of blocks before the compaction.
         package var blocksBefore = 0
-        /// The number of blocks after.
+        /// The number of blocks after the compaction.
         package var blocksAfter = 0
-        /// The size of the blocks before, in bytes, with 8 bytes for the key of each.
+        /// The size of the blocks before the compaction, in bytes, with 8 bytes for the key of each.
         package var storedBefore: UInt64 = 0
-        /// The size of the blocks after, in bytes.
+        /// The size of the blocks after the compaction, in bytes, with 8 bytes for the key of each.
         package var storedAfter: UInt64 = 0
         /// The number of the trained dictionary; nil where none was trained.
         package var dictionary: UInt32?

@@ -43,7 +43,7 @@ final class StoreDestination {
             self.held = held
             FaultPoint.reach(.copyLock)
         } catch {
-            // This removes only an empty directory.
+            // Remove the directory if it was created above; the call fails if another process has put files into it.
             if isNew { try? FileSystem.removeDirectory(path) }
             guard error.code == .inUse else { throw error.at(path) }
             throw HoldfastError(

@@ -9,7 +9,7 @@ internal import Zstd
 package struct Rewriting: Sendable {
     /// What the copy is for, which the superblock records.
     package enum Purpose: Sendable, Hashable {
-        /// A copy with the superblock of the source.
+        /// A plain copy, which keeps the source's superblock and therefore its identity.
         case same
         /// A backup that was made at this time.
         case backup(Timestamp)
@@ -39,7 +39,7 @@ struct StoreRewrite {
     let rewriting: Rewriting
     /// Decompresses the blocks of the source.
     let codec: FrameCodec
-    /// The counts so far.
+    /// The numbers and sizes of the blocks and entries that have been copied so far.
     private(set) var report = StoreCompact.Report()
     private(set) var usedDictionaries: Set<UInt32> = []
 
@@ -78,8 +78,8 @@ struct StoreRewrite {
         let encoder = replaces ? FrameCodec() : codec
         if replaces { dictionaries = [:] }
         if replaces, let trained = try DictionaryTraining.train(view, codec) {
-            // Use a number above all existing ones, including those of unreadable rows. If it overflows, restart at 1,
-            // which is safe because the copy has no other dictionary.
+            // Give the new dictionary a number above all existing ones, including those of unreadable rows. If the
+            // number overflows, restart at 1, which is safe because the copy has no other dictionary.
             let number = max(1, try view.lastDictionary() &+ 1)
             if encoder.add(dictionary: trained, number: number) {
                 dictionaries[number] = trained
@@ -169,7 +169,7 @@ private struct QueueRewrite {
     let codec: FrameCodec
     /// Compresses the new blocks; it differs from `codec` if the copy does not keep the source's dictionaries.
     let encoder: FrameCodec
-    /// The blocks to merge into one.
+    /// The adjacent source blocks that the next flush writes as one block.
     var group: [VerifiedBlock] = []
     var groupEntries = 0
     var groupBytes = 0
@@ -179,7 +179,7 @@ private struct QueueRewrite {
     /// The dictionaries that the written blocks use.
     var usedDictionaries: Set<UInt32> = []
 
-    /// Adds the next block.
+    /// Adds the next source block to the group to merge, after flushing that group if the block cannot join it.
     mutating func take(_ block: VerifiedBlock, _ builder: StoreBuilder) throws(HoldfastError) {
         blocksBefore += 1
         let header = block.header
@@ -193,12 +193,12 @@ private struct QueueRewrite {
         groupBytes += bytes
     }
 
-    /// Writes the blocks that were added since the last call.
+    /// Writes the pending group of source blocks to the copy as one block.
     mutating func flush(_ builder: StoreBuilder) throws(HoldfastError) {
         guard !group.isEmpty else { return }
         let first = group[0].header
-        // The bytes of entries that have left the queue must not reach the copy. A skipped entry can be a duplicate of
-        // such an entry, so a block with either kind is re-encoded.
+        // The bytes of entries that have left the queue must not reach the copy. So re-encode a block that begins
+        // before the head of the queue, and also one with skipped duplicates, which can be copies of such entries.
         let hasOthers = first.firstPosition < row.headPosition || first.skipped != nil
         let isEncodedAgain =
             rewriting.level != nil || rewriting.trainsDictionary || first.dictionary != nil && encoder !== codec

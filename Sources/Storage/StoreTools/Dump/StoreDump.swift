@@ -6,18 +6,18 @@ private import Zstd
 
 /// The header of a dump, as of one commit.
 package struct DumpHeader: Sendable {
-    /// One queue.
+    /// The part of a dump's header that describes one region's queue.
     package struct Region: Sendable {
         package var region: RegionID
         package var queue: UInt32
         /// The first queued position, and the last position in the dump.
         package var head: UInt64
         package var through: UInt64
-        /// The chain's digest before the first entry, and before each entry after a lost range.
+        /// The hash chain's digest before the first entry and before each entry that follows a gap, keyed by position.
         package var anchors: [UInt64: Hash128]
         /// The position of the first block after `through`; set only if the region's row is older than its queue.
         package var beyond: UInt64?
-        /// The gaps that the header's rows account for; nil in a header that was parsed from a dump.
+        /// The ranges of positions that the table `lost` records as gaps; nil in a header that was parsed from a dump.
         package var gaps: QueueGaps?
 
         package init(
@@ -82,7 +82,7 @@ extension StoreReader {
 }
 
 extension StoreView {
-    /// The chain's digest before the head, and before each block after a lost range.
+    /// The hash chain's digest before the first queued entry and after each lost range, keyed by the next position.
     fileprivate func anchors(
         _ region: RegionID,
         _ row: RegionRow,
@@ -92,7 +92,8 @@ extension StoreView {
         let noted = try notedGaps(of: region, queue: row.number)
         let gaps = QueueGaps(row: row, noted: noted.map(\.range))
         if let first = try firstAnchor(row, from: 0, codec) {
-            // If blocks are missing at the head and not recorded as lost, this block is not the start of the queue.
+            // Record the digest only if this block really starts the queue, that is, if the table `lost` accounts for
+            // all positions between the head and the block.
             let isBeginning = first.position <= row.headPosition
             if isBeginning || gaps.missing(in: row.headPosition...(first.position - 1)).isEmpty {
                 anchors[first.position] = first.chain

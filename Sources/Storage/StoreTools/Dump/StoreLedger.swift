@@ -25,7 +25,7 @@ extension StoreReader {
             let items = try ledgerItems(from: next, prefix)
             for item in items { guard try body(item) else { return } }
             guard let last = items.last else { return }
-            // The smallest key after the last one.
+            // Resume the scan at the smallest possible key after the last one that was read.
             next = last.key + [0]
         }
     }

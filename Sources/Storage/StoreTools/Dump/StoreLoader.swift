@@ -21,7 +21,7 @@ package final class StoreLoader {
     private var superblockRows: [Superblock.Name: [UInt8]] = [:]
     private var kept = RetainedChanges()
     private var regionRows: [RegionID: RegionRow] = [:]
-    /// The rows that the completed store must have.
+    /// The checksums of the rows added so far, against which the completed store is verified.
     private var carried = CarriedRows()
     private let numbers: Set<UInt32>
     /// The number of loaded entries.
@@ -45,7 +45,8 @@ package final class StoreLoader {
         /// The keys of all blocks written so far; `staleKeys` are those whose entries left the queue during the dump.
         var keys: [UInt64] = []
         var staleKeys: [UInt64] = []
-        /// The gaps in the positions, each with the running totals at the point where it starts.
+        /// The gaps in the loaded positions, each with the totals of entries, bytes and blocks that were loaded before
+        /// it.
         var gaps: [Gap] = []
 
         struct Gap {
@@ -148,7 +149,7 @@ package final class StoreLoader {
         if entries.isMultiple(of: 64) { StoreProgress.note(.load, entries) }
     }
 
-    /// Sets the anchor for `position`: the digest from which the chain resumes when entries continue there.
+    /// Sets the digest from which the region's hash chain resumes at `position`, the first one after a gap.
     func begin(_ region: RegionID, at position: UInt64, chain: Hash128) {
         queues[region]?.anchors[position] = chain
     }
@@ -220,7 +221,7 @@ package final class StoreLoader {
         guard Set(regionRows.keys) == Set(queues.keys) else { throw Self.malformed("rows of regions are missing.") }
         var lasts: [RegionID: UInt64] = [:]
         for left in leftMeanwhile {
-            // The digest does not cover the trailer, so accept only positions that the dump covers.
+            // The dump's digest does not protect its trailer, so reject a position beyond the end of the dumped queue.
             guard let end = ends[left.region], left.last <= end else {
                 throw Self.malformed(
                     "its trailer says that position \(left.last) of region '\(left.region)' has left the queue, but "

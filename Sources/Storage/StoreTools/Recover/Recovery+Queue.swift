@@ -21,7 +21,7 @@ extension Recovery {
         var seen = rows.seen[number] ?? IdentitySet()
         let blocks = Dictionary(grouping: rows.blocks[number] ?? []) { $0.header.firstPosition }
         var next = known?.headPosition ?? blocks.keys.min() ?? 1
-        // If the row is from the newest commit, ignore blocks that reach its next position.
+        // A region's row from the newest commit knows where the queue ends, so ignore blocks that extend beyond that.
         let end = isTrusted ? known?.nextPosition ?? .max : .max
         // An older version of a block can have entries that an operator has removed, and those must not come back.
         let removals = rows.lost.values.filter {
@@ -80,7 +80,7 @@ extension Recovery {
         }
         result.recovered = tail.entries
         result.lost = gaps.map(\.range)
-        // The head moves past leading gaps now; later gaps are skipped when the head reaches them.
+        // Start the queue at the first recovered entry. Gaps after that entry are skipped when the head reaches them.
         row.headPosition = first ?? next
         (row.entries, row.rawBytes) = (tail.entries, tail.rawBytes)
         row.oldestEnqueuedAt = tail.entries > 0 ? tail.oldest : row.oldestEnqueuedAt
@@ -143,7 +143,8 @@ extension Recovery {
         let told = [counters.acknowledged, counters.drained, counters.dropped, counters.dead, counters.lost]
         let accounted = told.reduce(row.entries, &+)
         if accounted > counters.accepted {
-            // Older blocks were recovered, whose entries had been counted as acknowledged.
+            // The counters add up to more than was accepted, because blocks were recovered whose entries had already
+            // been counted as acknowledged. Deduct the surplus from that counter.
             let surplus = accounted - counters.accepted
             let fromAcknowledged = min(surplus, counters.acknowledged)
             row.counters.acknowledged -= fromAcknowledged
@@ -160,7 +161,8 @@ extension Recovery {
                 row.counters.lost &+= missing
                 result.unaccounted = missing
             } else {
-                // Without the region's row, count earlier entries as acknowledged.
+                // The region's row was lost with its counters, so assume that the unaccounted entries were
+                // acknowledged.
                 row.counters.acknowledged &+= missing
             }
         }
@@ -169,7 +171,7 @@ extension Recovery {
         for (key, lost) in ledger { try loader.put(lost.encoded(), key: key, in: .lost) }
     }
 
-    /// Reads and decodes the entries of a block again; returns nil if the block cannot be decoded.
+    /// Re-reads a salvaged block from its page or journal record, and decodes it; returns nil if that fails.
     private func entries(of place: SalvagedRows.BlockPlace) throws(HoldfastError) -> [QueueEntry]? {
         let header = place.header
         if let bytes = place.block {

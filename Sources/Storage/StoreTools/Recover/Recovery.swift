@@ -38,7 +38,7 @@ struct Recovery {
 
     // MARK: The controller
 
-    /// The regions of the configuration, or those that were found in rows.
+    /// The regions of the salvaged configuration; if that is unreadable, those that the salvaged rows and queues name.
     private var regionNames: [RegionID] {
         configuration?.regions.sorted()
             ?? Set(rows.regions.keys).union(rows.blocks.keys.compactMap { rows.names[$0] }).union(unnamed.map(\.region))
@@ -73,7 +73,7 @@ struct Recovery {
             )
         }
         var snapshot: FailoverMachine.Snapshot
-        // Keep leases enabled, because services rely on them.
+        // Carry the lease duration over to the rebuilt state, because services rely on leases staying enabled.
         var leased = configuration
         let lease = rows.controller[MachineRows.leasesKey].flatMap { fields in
             try? ControllerRows.leases(decoding: fields.span).0
@@ -129,7 +129,8 @@ struct Recovery {
         return (told + [rows.controller.number(.epoch)]).compactMap(\.self).max()
     }
 
-    /// Whether the newest events are missing, according to the controller's rows.
+    /// Whether the last event that the controller's event counter says was written is missing from the salvaged
+    /// history.
     var isHistoryCut: Bool {
         let next = rows.nextEvent
         guard let configuration, configuration.historyCapacity > 0, next > 1, next < .max else { return false }
@@ -145,7 +146,8 @@ struct Recovery {
         as store: StoreID
     ) throws(HoldfastError) -> [StoreRecover.Region] {
         var numbers = try numbers(of: snapshot.configuration.regions)
-        // New queues get numbers above those in all rows and blocks.
+        // A region whose queue was not found gets a new queue number, above every number in the salvaged rows and
+        // blocks.
         let last = (rows.queueNumbers + numbers.values).max() ?? 0
         let new = snapshot.configuration.regions.sorted().filter { numbers[$0] == nil }
         guard UInt64(last) + UInt64(new.count) < UInt64(UInt32.max) else {
@@ -232,7 +234,7 @@ struct Recovery {
         let stored = max(1, fields.number(.events) ?? 1)
         // The history must be contiguous, so keep only the events after the last gap.
         var number = stored - 1 > last || isTrusted ? stored - 1 : last
-        // A store without events does not have this row.
+        // Write the event counter, except in a store that has never had an event and therefore has no such row.
         if number > 0 || fields[eventsKey] != nil { fields[eventsKey] = ControllerRows.number(number + 1) }
         while number > 0, let value = rows.history[number], kept.contains(number) {
             try loader.add(table: .history, key: Key.number(number), value: value)

@@ -21,7 +21,7 @@ struct SalvagedRows {
     }
 
     private(set) var superblock: [Superblock.Name: [UInt8]] = [:]
-    /// The changes that are retained after their events have left the history.
+    /// The salvaged superblock rows that keep failovers, removals and other changes for longer than the history does.
     private(set) var kept = RetainedChanges()
     private(set) var regions: [RegionID: RegionRow] = [:]
     private(set) var blocks: [UInt32: [BlockPlace]] = [:]
@@ -40,7 +40,7 @@ struct SalvagedRows {
 
     /// The controller's rows by page; rows on the same page are from the same commit.
     private var controllerPages: [[[UInt8]: [UInt8]]] = []
-    /// Pairs that may belong to a queue's tables, to be checked once all queue numbers are known.
+    /// Key-value pairs that may be rows of a table `seen` or `dead`; verifying them needs all queue numbers first.
     private var pending: [SalvagedPair] = []
 
     /// The queue numbers in all rows and blocks.
@@ -80,9 +80,11 @@ struct SalvagedRows {
         } else if let fields = try? Row.open(value.span, key: key, in: .superblock) {
             if (try? kept.merge(row: key, fields.span)) == true { return true }
             guard let name = Superblock.Name(rawValue: String(decoding: key, as: UTF8.self)) else { return true }
-            // The next queue's number only increases.
+            // The next free queue number only increases, so the version of this row with the greatest value is the
+            // newest.
             if name == .queues, let known = superblock[name], !known.lexicographicallyPrecedes(fields) { return true }
-            // The last field is the number of the last transaction in the data file.
+            // Keep the newest version of the journal's row: its last 8 bytes are the last checkpointed transaction's
+            // number.
             if name == .journal, let known = superblock[name],
                 !known.suffix(8).lexicographicallyPrecedes(fields.suffix(8))
             {
@@ -119,7 +121,8 @@ struct SalvagedRows {
         func age(_ page: [[UInt8]: [UInt8]]) -> (epoch: UInt64, event: UInt64, time: Int64) {
             let fields = page[Key.controller(ControllerRows.Name.time.rawValue)]
             let time = fields.flatMap { fields in try? ControllerRows.time(decoding: fields.span).0 }
-            // Compare the time last, because it can have been set back; the number of the next event only increases.
+            // Order the pages by epoch and event counter, which only increase, and only then by time, which can go
+            // back.
             return (page.number(.epoch) ?? 0, page.number(.events) ?? 0, time?.milliseconds ?? .min)
         }
         for page in controllerPages.sorted(by: { age($0) > age($1) }) {
@@ -141,7 +144,8 @@ struct SalvagedRows {
         case (.put, .regions), (.add, .regions):
             guard let (region, row) = try? RegionRow.read(key, change.value.span) else { break }
             names[row.number] = region
-            // If the data file does not say where the journal begins, the first records can be older than its rows.
+            // Keep the newer row: if the checkpoint is unknown, early journal records can be older than the data file's
+            // rows.
             if regions[region]?.isNewer(than: row) != true { regions[region] = row }
         case (.delete, .regions): regions = regions.filter { Key.region($0.key) != key }
         case (.put, _), (.add, _), (.append, _):
@@ -161,7 +165,8 @@ struct SalvagedRows {
         case (.clear, .queue(let queue)): blocks[queue] = nil
         case (.clear, .dead(let queue)): dead[queue] = nil
         case (.clear, .seen(let queue)): seen[queue] = nil
-        // Other changes can be ignored: ranges of identities are merged anyway, and other tables never lose rows.
+        // Other changes can be ignored: a deleted range of identities is harmless because ranges are merged anyway, and
+        // other tables never lose rows.
         default: break
         }
     }

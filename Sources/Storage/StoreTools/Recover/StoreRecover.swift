@@ -103,7 +103,8 @@ package enum StoreRecover {
         var source = try pages { () throws(PageError) in try Source(file) }
         var salvage = try Salvage(file, source.leaves)
         if source.isRebuilt, salvage.rows.damaged > 0 {
-            // More than a torn meta page is damaged, so a page of the rebuilt tree may be from an older commit.
+            // Rows are damaged as well as the meta page, so the reconstructed tree may include pages of older commits.
+            // Fall back to reading every page of the file.
             source = try pages { () throws(PageError) in try Source(all: file) }
             salvage = try Salvage(file, source.leaves)
         }
@@ -114,7 +115,7 @@ package enum StoreRecover {
         {
             throw HoldfastError.tooNew(version, features).at(path)
         }
-        // The current page with the regions' rows may be lost, but older versions of it also map queues to regions.
+        // Some queues have no known region, so search every page for older rows that map queue numbers to regions.
         if rows.hasUnnamedQueues {
             for page in stride(from: 2, to: try pages { () throws(PageError) in try file.pages() }, by: 1) {
                 for pair in try salvagePairs(file, leaf: page) { rows.takeName(pair) }
@@ -174,9 +175,9 @@ extension StoreRecover {
 /// The leaf pages to read, and what is known about their commit.
 private struct Source {
     let leaves: [UInt64]
-    /// The commit to which the pages belong, if its trees are complete.
+    /// The meta page of the commit to which the leaf pages belong; nil unless that commit's trees are complete.
     var meta: Meta?
-    /// Whether the commit's trees are complete, and refer to all of the pages.
+    /// Whether the leaf pages were found by walking the complete, undamaged trees of one commit.
     var isWhole = false
     /// Whether the pages have data of the newest commit only.
     var isTrusted = false
@@ -214,12 +215,12 @@ func salvagePairs(_ file: PageFile, leaf: UInt64, key: [UInt8]? = nil) throws(Ho
     return try pages { () throws(PageError) in try file.pairs(ofLeaf: leaf, of: key, valueMax: valueMax) }
 }
 
-/// The data found in leaf pages.
+/// The rows and blocks that were read from a set of leaf pages, with counts of the pages and key-value pairs.
 private struct Salvage {
     private(set) var rows = SalvagedRows()
     /// The number of leaf pages with data.
     private(set) var leaves: UInt64 = 0
-    /// The number of pairs on these pages.
+    /// The number of readable key-value pairs on those leaf pages.
     private(set) var pairs: UInt64 = 0
 
     init(_ file: PageFile, _ numbers: [UInt64]) throws(HoldfastError) {
