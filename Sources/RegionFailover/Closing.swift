@@ -37,7 +37,8 @@ public struct Closing: Sendable, Hashable {
 
     /// The unique number of this change.
     ///
-    /// Each later step must name it, so that a delayed command cannot act on a newer change.
+    /// Each command that advances, completes or aborts the change must pass this number, so that a delayed command
+    /// cannot act on a newer change.
     public var number: UInt64
     /// Whether this is a switchover or a failover, and its target.
     public var kind: Kind
@@ -45,7 +46,7 @@ public struct Closing: Sendable, Hashable {
     public var stage: Stage
     /// The time after which any controller process may abort an unfinished switchover.
     ///
-    /// A failover does not use it: each process times the expiry of the leases on its own clock.
+    /// A failover does not use this deadline: each process times the expiry of the leases on its own clock.
     public var deadline: Timestamp
 
     package init(number: UInt64, kind: Kind, stage: Stage, deadline: Timestamp) {
@@ -72,10 +73,10 @@ public struct Closing: Sendable, Hashable {
 /// change of primary stops all grants and then waits for the longest lease that can have been granted in this epoch,
 /// plus a safety margin. See ``Closing`` for the protocol.
 public struct LeaseRecord: Sendable, Hashable {
-    /// The duration of the leases that are granted while the configuration sets none, in milliseconds.
+    /// The duration of the leases that are granted while leases are turned off in the configuration, in milliseconds.
     ///
-    /// A change of primary does not wait for these leases. Regions renew them all the same, so that leases can be
-    /// turned on in a running deployment.
+    /// A change of primary does not wait for these leases. Regions still renew them, so that leases can be turned on in
+    /// a running deployment.
     public static let offMilliseconds: Int64 = 1000
 
     /// The pending change of primary; nil if there is none.

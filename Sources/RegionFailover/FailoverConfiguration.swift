@@ -4,11 +4,11 @@ public struct FailoverConfiguration: Sendable, Hashable {
     public static let regionsMax = 256
     /// The maximum number of events in a history.
     public static let historyCapacityMax = 1_000_000
-    /// The longest silence or detector pause that can be configured: 366 days, in milliseconds.
+    /// The upper limit of `suspectAfterMilliseconds` and `detectorPauseAfterMilliseconds`: 366 days.
     public static let silenceMillisecondsMax: Int64 = 366 * 24 * 60 * 60 * 1000
     /// The range of valid lease durations, in milliseconds: 4 ms to one hour.
     public static let leaseMillisecondsRange: ClosedRange<Int64> = 4...3_600_000
-    /// The name of the lease setting in ``FailoverError/field``.
+    /// The value of ``FailoverError/field`` in errors that concern the lease duration.
     package static let leaseField = "leaseMs"
 
     /// The region in which the controller runs.
@@ -39,7 +39,7 @@ public struct FailoverConfiguration: Sendable, Hashable {
     ///
     /// At most ``historyCapacityMax``. The machine itself keeps no history: it returns the events to its caller.
     public var historyCapacity: Int
-    /// The gap between two ticks that counts as a pause of the detector itself, in milliseconds.
+    /// The gap between two runs (ticks) of the failure detector that shows that it was itself stalled, in milliseconds.
     ///
     /// A tick after such a gap marks no region as suspect, because the detector may have missed heartbeats. The valid
     /// range is 1 to ``silenceMillisecondsMax``; nil turns pause detection off.
@@ -99,7 +99,7 @@ public struct FailoverConfiguration: Sendable, Hashable {
         self.firstPrimary = firstPrimary
     }
 
-    /// Checks every limit and every name.
+    /// Checks that every setting is within its limits, and that every region that a setting names is in ``regions``.
     ///
     /// - Throws: ``FailoverError/Code-swift.struct/invalidConfiguration`` with the first field that is wrong:
     ///   `regions`, `local`, `firstPrimary`, `tiers`, `suspectAfterMs`, `historyCapacity`, `leaseMs` or

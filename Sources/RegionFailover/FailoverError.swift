@@ -25,9 +25,9 @@ public struct FailoverError: Error, Sendable, Hashable {
         ///
         /// The error carries the role, the state and the name of the command.
         public static var illegalTransition: Self { Self(.illegalTransition) }
-        /// The region has not received `count` writes.
+        /// The region has not received all its writes yet; the error's `count` is the number of outstanding ones.
         ///
-        /// Let its replay finish, or use `force`.
+        /// Let the replay of its queue finish, or use `force`.
         public static var replayPending: Self { Self(.replayPending) }
         /// Writes for the region were dropped or damaged, so replay alone cannot bring it up to date.
         ///
@@ -56,17 +56,17 @@ public struct FailoverError: Error, Sendable, Hashable {
     public var message: String
     /// The region that caused the error; with `noSecondaryAvailable`, the failed region.
     public var region: RegionID?
-    /// That region's role, with `illegalTransition`.
+    /// The role of `region`, if the code is `illegalTransition`.
     public var role: RegionRole?
-    /// That region's state, with `illegalTransition`.
+    /// The state of `region`, if the code is `illegalTransition`.
     public var state: RegionState?
-    /// The command that was refused, such as `readmit`, with `illegalTransition`.
+    /// The command that was refused, such as `readmit`, if the code is `illegalTransition`.
     public var attempted: String?
-    /// How many writes are outstanding, with `replayPending`.
+    /// The number of writes that the region has not received, if the code is `replayPending`.
     public var count: UInt64?
-    /// The current epoch, with `staleEpoch`.
+    /// The current epoch, if the code is `staleEpoch`.
     public var currentEpoch: UInt64?
-    /// The field that is wrong, with `invalidConfiguration`.
+    /// The name of the invalid setting, if the code is `invalidConfiguration`.
     public var field: String?
 
     /// Creates an error from its properties.

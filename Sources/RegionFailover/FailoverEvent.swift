@@ -8,7 +8,7 @@ public struct FailoverEvent: Sendable, Hashable {
         case failed
         /// The first heartbeat has arrived after a silence or a demotion.
         case recovering
-        /// A further heartbeat has arrived, and the region is healthy again.
+        /// A recovering region has sent another heartbeat, and is healthy again.
         case healthy
         /// The region is no longer the acting primary.
         ///
@@ -37,7 +37,7 @@ public struct FailoverEvent: Sendable, Hashable {
         case resyncNeeded
         /// An operator confirmed that the region is up to date again.
         case resyncCleared
-        /// The failure detector itself was paused, so it has reset the silence of every region to zero.
+        /// The failure detector itself was stalled and may have missed heartbeats, so every region counts as seen now.
         case detectorPaused
 
         /// The kind's name, such as `promoted`; it is stable, and can be used in log fields and files.
@@ -90,9 +90,9 @@ public struct Promotion: Sendable, Hashable {
     ///
     /// Pass it as `ifEpoch` in later commands: they are refused if the acting primary has changed since.
     public var epoch: UInt64
-    /// What happened, in order.
+    /// The events that this change produced, in order.
     public var events: [FailoverEvent]
-    /// The time from the end of lease grants to the promotion, in milliseconds; nil for a single-phase change.
+    /// The time from the end of lease grants to the promotion, in milliseconds; nil if no such phase preceded it.
     public var closedMilliseconds: Int64?
 
     /// Creates a promotion from its properties.

@@ -12,7 +12,8 @@ extension FailoverMachine {
     /// - Returns: Every region, with its backlog and any obstacle to its promotion.
     public func plan(pending: [RegionID: QueueSummary]) -> FailoverPlan { plan(pending, comparesAge: true) }
 
-    /// Previews a failover; see ``plan(pending:)`` and ``demoteAndPromote(_:comparesAge:ifEpoch:pending:now:)``.
+    /// Previews a failover like ``plan(pending:)``; if `comparesAge` is false, replication lag does not affect the
+    /// order.
     package func plan(_ pending: [RegionID: QueueSummary], comparesAge: Bool) -> FailoverPlan {
         let first = candidates(pending, comparesAge: comparesAge)
         // Among the ineligible regions, secondaries come first, because `force` may still promote them.
@@ -43,7 +44,7 @@ extension FailoverMachine {
     /// The regions that may be promoted, best tier first.
     private var tiers: [[RegionID]] { configuration.tiers.isEmpty ? [configuration.regions] : configuration.tiers }
 
-    /// The indices of the regions that can be promoted, in the order of choice.
+    /// The indices in `regions` of the regions that can be promoted, best candidate first.
     func candidates(_ pending: [RegionID: QueueSummary], comparesAge: Bool) -> [Int] {
         tiers.flatMap { tier in
             let live = tier.compactMap { index(of: $0) }.filter { obstacle(to: regions[$0], pending) == nil }
@@ -62,7 +63,7 @@ extension FailoverMachine {
         queue.entries > 0 && queue.oldestMilliseconds > configuration.suspectAfterMilliseconds
     }
 
-    /// The reason why a region cannot be promoted without force, or at all; nil if it can.
+    /// The error that explains why a region cannot be promoted without `force`; nil if the region is eligible.
     func obstacle(to status: RegionStatus, _ pending: [RegionID: QueueSummary]) -> FailoverError? {
         func refusal(_ reason: String) -> FailoverError {
             FailoverError(

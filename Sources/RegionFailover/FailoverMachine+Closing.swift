@@ -131,7 +131,7 @@ extension FailoverMachine {
         leases.closing = nil
     }
 
-    /// Throws if a region cannot take over without losing writes, for a reason that waiting for replay does not fix.
+    /// Throws if `target` cannot be the target of a lossless switchover, even after its queue has been replayed.
     package func checkHandover(to target: RegionID, _ pending: [RegionID: QueueSummary]) throws(FailoverError) {
         let (new, queue) = (regions[try find(target)], pending[target] ?? .empty)
         try checkSwitchover(from: regions[actingPrimaryIndex], to: new)
@@ -148,7 +148,7 @@ extension FailoverMachine {
         guard !queue.needsResync else { throw .needsResync(target, ", and switch over.") }
     }
 
-    /// Refuses a single-phase promotion while a lease may be outstanding.
+    /// Throws if a lease may be outstanding, for commands that promote a region without waiting for leases to expire.
     func checkNoLeases(_ attempted: String) throws(FailoverError) {
         guard leases.needsClosing else { return }
         var error = FailoverError.illegalTransition(

@@ -14,13 +14,14 @@ extension FailoverMachine {
         advance(to: now)
         regions[index].lastSeen = time
         let events = move(index, to: regions[index].stateAfterHeartbeat)
-        // An automatic failover rests only on the primary's silence, so a heartbeat aborts it.
+        // The only reason for an automatic failover is that the primary is silent, so its heartbeat aborts the
+        // failover.
         if leases.closing?.kind == .automaticFailover, regions[index].role.isActingPrimary { leases.closing = nil }
         assertInvariants()
         return events
     }
 
-    /// Marks the regions that have been silent for too long, the local one included.
+    /// Runs the failure detector, which changes the state of each region without recent heartbeats, even the local one.
     ///
     /// A region whose silence is at least `suspectAfterMilliseconds` becomes suspect; a demoted primary becomes failed.
     /// If `detectorPauseAfterMilliseconds` is set and at least that time has passed since the last tick, the detector
@@ -44,7 +45,7 @@ extension FailoverMachine {
         return events
     }
 
-    /// Records how long regions have been silent, and marks those that have been silent for too long.
+    /// Updates the regions' last-seen times from an observer's report, and then runs the failure detector.
     ///
     /// This is for a replicated machine: one observer receives the heartbeats, and reports how long each region has
     /// been silent. The report never moves the last-seen time of a region back. It does not make a suspect or failed
@@ -67,7 +68,8 @@ extension FailoverMachine {
     /// How long the failure detector may sleep before its next tick, in milliseconds.
     package func millisecondsUntilTick(now: Timestamp) -> Int64 {
         let limit = configuration.suspectAfterMilliseconds
-        // No region accepts writes during a pending change or while the primary is down, so tick sooner in both cases.
+        // No region accepts writes during a pending change of primary or while the primary is down. To shorten such an
+        // outage, tick every 50 ms during a change, and otherwise no later than when the primary would become suspect.
         let silence = max(0, now.milliseconds(since: regions[actingPrimaryIndex].lastSeen))
         let due = leases.closing != nil ? 50 : silence < limit ? limit - silence : .max
         return max(1, min(limit / 4, due))

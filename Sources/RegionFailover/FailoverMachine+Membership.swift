@@ -49,7 +49,7 @@ extension FailoverMachine {
 
     /// The `maximumPending` to recommend for a region with a queue of `entries` writes.
     ///
-    /// Under load the queue is never empty, so this leaves room for the writes in flight.
+    /// Under load the queue is never empty, so the result is twice the current backlog, and at least 1,000.
     package static func advisedMaximumPending(_ entries: UInt64) -> UInt64 { max(1000, 2 * entries) }
 
     /// The reason why a region cannot be readmitted without force; nil if there is none.

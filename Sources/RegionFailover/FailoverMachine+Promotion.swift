@@ -129,7 +129,7 @@ extension FailoverMachine {
         return Promotion(failed: replaced, promoted: target, epoch: epoch, events: [event])
     }
 
-    /// The index of a region that the caller names as the next primary.
+    /// Returns the index in `regions` of the next primary that the caller has named; throws if it is not eligible.
     func findSuccessor(_ successor: RegionID, force: Bool, _ pending: [RegionID: QueueSummary])
         throws(FailoverError) -> Int
     {
@@ -159,7 +159,7 @@ extension FailoverMachine {
         }
     }
 
-    /// The index of the acting primary, which must be `failed`.
+    /// Returns the index in `regions` of the acting primary; throws if that is not `failed`, or if `ifEpoch` is stale.
     func findPrimary(_ failed: RegionID, _ ifEpoch: UInt64?) throws(FailoverError) -> Int {
         try checkEpoch(ifEpoch)
         let old = try find(failed)

@@ -1,5 +1,5 @@
-// The flags that these commands set and clear are stored with the queues. The machine only decides whether a flag
-// changes, and returns the event.
+// Commands that pause or resume a region's replay, or clear its resync flag. Both flags are stored with the queues, so
+// the machine only decides whether a flag changes, and returns the event.
 
 extension FailoverMachine {
     /// Decides whether a command to pause the replay to a region has an effect.

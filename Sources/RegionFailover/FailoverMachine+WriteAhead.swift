@@ -2,7 +2,7 @@
 // from the acting primary, so a former primary cannot commit even while its lease is valid.
 
 extension FailoverMachine {
-    /// Replaces an acting primary whose database differs from the log, if another region can take over.
+    /// Fails over from a primary whose database has diverged from the write-ahead log, if another region is eligible.
     package mutating func replaceDivergedPrimary(pending: [RegionID: QueueSummary], now: Timestamp)
         throws(FailoverError) -> [FailoverEvent]
     {
@@ -12,9 +12,10 @@ extension FailoverMachine {
         return try replace(actingPrimaryIndex, by: new, pending, now).events
     }
 
-    /// Promotes one of the regions with the most advanced database after a reset, unless the primary is among them.
+    /// Promotes one of the `advanced` regions after a reset of the write-ahead log, unless the primary is among them.
     ///
-    /// The tiers only break ties, because the store refuses appends from a database that is behind the head of the log.
+    /// `advanced` lists the regions whose databases have applied the most entries. The failover tiers only break ties
+    /// among those, because the store refuses appends from a database that is behind the head of the log.
     package mutating func promote(oneOf advanced: [RegionID], now: Timestamp) throws(FailoverError) -> [FailoverEvent] {
         let (old, replaced) = (actingPrimaryIndex, actingPrimary)
         guard !advanced.contains(replaced),

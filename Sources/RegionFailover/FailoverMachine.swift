@@ -50,7 +50,8 @@ public struct FailoverMachine: Sendable, Hashable {
 
     /// Advances the time after a restart, without counting the downtime as silence.
     ///
-    /// Each region keeps the silence that it had at the last command. The time since the last tick also stays the same.
+    /// The last-seen times of the regions and the time of the last tick move forward by the length of the downtime, so
+    /// no region becomes suspect because of the restart.
     ///
     /// - Parameter now: The current time; a time before ``time`` counts as ``time``.
     public mutating func resume(now: Timestamp) {
@@ -94,7 +95,7 @@ public struct FailoverMachine: Sendable, Hashable {
 }
 
 extension Timestamp {
-    /// The time that is as far before `end` as this one is before `start`.
+    /// This time, shifted by the interval from `start` to `end`; the result is never later than `end`.
     fileprivate func moved(from start: Timestamp, to end: Timestamp) -> Timestamp {
         let distance = start.milliseconds(since: self)
         return end.advanced(by: distance > 0 ? -distance : 0)

@@ -2,19 +2,19 @@
 public struct FailoverPlan: Sendable, Hashable {
     /// One region of a plan.
     public struct Region: Sendable, Hashable {
-        /// Its role, its state and when it was last seen.
+        /// The region's role, state and last-seen time.
         public var status: RegionStatus
         /// The time since the last heartbeat of the region or the last delivery to it, in milliseconds.
         public var silenceMilliseconds: Int64
-        /// The writes and dead letters that it has not received.
+        /// The queued writes and dead letters that the region has not received.
         public var pending: QueueSummary
         /// The number of writes that were dropped or damaged, and that replay therefore cannot deliver.
         ///
         /// The count is cumulative since the region was added; a resync does not reset it.
         public var lost: UInt64 = 0
-        /// Whether its oldest missing write has waited longer than `suspectAfterMilliseconds`.
+        /// Whether the region's oldest queued write has waited longer than `suspectAfterMilliseconds`.
         public var isBehind: Bool
-        /// Why it cannot be promoted without force, or at all; nil if it can.
+        /// The error that explains why the region cannot be promoted without `force`; nil if the region is eligible.
         public var obstacle: FailoverError?
     }
 
@@ -22,7 +22,7 @@ public struct FailoverPlan: Sendable, Hashable {
     public var epoch: UInt64
     /// The region that a failover would replace.
     public var actingPrimary: RegionID
-    /// Every region, in the order of choice; those that cannot be promoted come last.
+    /// Every region, best candidate for promotion first; those that cannot be promoted come last.
     public var regions: [Region]
 
     /// The first silent secondary that a heartbeat would make eligible; nil if there is none.

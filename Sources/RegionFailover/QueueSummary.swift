@@ -5,9 +5,9 @@ public struct QueueSummary: Sendable, Hashable {
 
     /// How many writes the region has not received.
     public var entries: UInt64
-    /// The total uncompressed payload size of those writes, in bytes.
+    /// The total uncompressed payload size of the queued writes, in bytes.
     public var bytes: UInt64
-    /// How long the oldest of them has waited at the time of the call, in milliseconds; 0 when there is none.
+    /// The age of the oldest queued write when the summary was read, in milliseconds; 0 if the queue is empty.
     public var oldestMilliseconds: Int64
     /// The number of dead letters: writes that were set aside because the region refused them repeatedly.
     public var dead: UInt64

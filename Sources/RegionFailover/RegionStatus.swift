@@ -28,7 +28,7 @@ public enum RegionState: String, Sendable, Hashable, CaseIterable {
     case suspect
     /// The region was demoted, and has sent no heartbeat since or has fallen silent again.
     case failed
-    /// Sends heartbeats again, but does not count as healthy yet.
+    /// The region sends heartbeats again after it was suspect or failed, but does not count as healthy yet.
     case recovering
 
     /// Whether heartbeats arrive from the region.
@@ -39,11 +39,11 @@ public enum RegionState: String, Sendable, Hashable, CaseIterable {
 public struct RegionStatus: Sendable, Hashable {
     /// The region.
     public var region: RegionID
-    /// Its current role.
+    /// The region's current role.
     public var role: RegionRole
-    /// Its current health.
+    /// The region's current health.
     public var state: RegionState
-    /// The time of its last heartbeat, promotion, readmission or addition.
+    /// The time when the region last sent a heartbeat, or was promoted, readmitted or added.
     ///
     /// It is never later than the machine's time.
     public var lastSeen: Timestamp
