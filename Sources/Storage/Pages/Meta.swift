@@ -11,7 +11,7 @@ package struct TreeRecord: Sendable, Hashable {
     package var overflowPages: UInt64 = 0
     package var entries: UInt64 = 0
 
-    /// The sentinel page number for "no page".
+    /// The sentinel page number that LMDB stores as the root of an empty tree.
     package static var none: UInt64 { .max }
     /// The size of a record in bytes.
     package static var size: Int { 48 }
@@ -26,7 +26,7 @@ package struct TreeRecord: Sendable, Hashable {
 }
 
 extension TreeRecord {
-    /// Decodes the 48 bytes at `offset`, which the caller must have checked to exist.
+    /// Decodes a record from the 48 bytes at `offset`; the caller must have checked that `bytes` is long enough.
     init(_ bytes: Span<UInt8>, at offset: Int) {
         flags = bytes.little16(at: offset + 4)
         depth = Int(bytes.little16(at: offset + 6))
@@ -49,9 +49,9 @@ package struct Meta: Sendable, Hashable {
     package var pageSize: Int
     package var free: TreeRecord
     package var main: TreeRecord
-    /// The last page that was ever used.
+    /// The highest page number that LMDB has allocated in the file, as of this commit.
     package var lastPage: UInt64
-    /// The number of the transaction that wrote the page.
+    /// The number of the transaction that wrote this meta page.
     package var transaction: UInt64
 
     /// The number of bytes that are read from a meta page.
@@ -91,7 +91,7 @@ extension Meta {
         }
     }
 
-    /// Throws if a root is outside the file.
+    /// Throws if the root page of the free list or of the list of tables is outside the file.
     ///
     /// Call this only for the newest meta page. If writing a meta page fails, LMDB restores its transaction and last
     /// page, but leaves the roots of the failed commit in it.

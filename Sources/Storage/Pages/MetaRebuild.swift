@@ -29,7 +29,8 @@ extension PageFile {
             lastPage: end - 1,
             transaction: transaction
         )
-        // The reconstructed records of the two lists have no counts, so only the tables' counts must match.
+        // The reconstructed records of the free list and the list of tables have no page or row counts, so a count
+        // mismatch is tolerated for these two trees, but not for a table.
         let walk = try PageWalk(self, meta, .values)
         let isCounted = walk.findings.allSatisfy {
             $0.code != "counts" || PageWalk.lists.contains($0.table)
@@ -37,7 +38,8 @@ extension PageFile {
         return walk.isSound && isCounted ? walk : nil
     }
 
-    /// The candidate pages from all commits: leaves of the free list, leaves of the list of tables, and branch pages.
+    /// The pages, from any commit, that may belong to the free list or to the list of tables: their leaves, and all
+    /// branch pages.
     private struct Lists {
         struct FreeLeaf {
             var page: UInt64
@@ -65,7 +67,7 @@ extension PageFile {
                         freeLeaves.append(leaf)
                     }
                 } catch {
-                    // A damaged page belongs to no list.
+                    // Skip a damaged page, since it cannot be part of a valid tree; only an I/O error ends the search.
                     guard error.system == nil else { throw error }
                 }
                 // A valid free list names each page at most once per commit. Far more entries than the file has pages
@@ -94,8 +96,8 @@ extension PageFile {
 
         /// Returns the newest free list: its transaction number, its leaf pages, and the pages that it lists as free.
         ///
-        /// Leaves are visited from newest to oldest. An obsolete leaf was freed by a later commit, which listed it
-        /// under a greater number, so it is already in the set when the loop reaches it, and is skipped.
+        /// Leaves are visited from newest to oldest. An obsolete leaf was freed by a later commit and is listed in a
+        /// newer leaf, so it is already known to be free when the loop reaches it, and is skipped.
         func freeList(below end: UInt64) -> (transaction: UInt64, (leaves: [FreeLeaf], pages: PageSet))? {
             var (leaves, pages): ([FreeLeaf], PageSet) = ([], PageSet(below: end))
             for leaf in freeLeaves.sorted(by: { $0.newest > $1.newest }) where !pages.contains(leaf.page) {
@@ -105,7 +107,10 @@ extension PageFile {
             return leaves.first.map { ($0.newest, (leaves, pages)) }
         }
 
-        /// The tree with these leaf pages; nil if no page can be its root.
+        /// Builds the record of the B-tree whose leaves are exactly `leaves`.
+        ///
+        /// A single leaf is its own root. Otherwise the root is the branch page that is not in `free` and has exactly
+        /// these children; the result is nil unless there is exactly one such page.
         func tree(over leaves: [UInt64], flags: UInt16, not free: PageSet) -> TreeRecord? {
             if leaves.count == 1 { return TreeRecord(root: leaves[0], depth: 1, flags: flags) }
             let wanted = Set(leaves)

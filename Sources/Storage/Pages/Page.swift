@@ -6,11 +6,11 @@ package enum PageKind: UInt16, Sendable, Hashable {
     case meta = 8
 }
 
-/// A validated branch or leaf page: all its offsets are within bounds, and its pointers cover every node.
+/// A validated branch or leaf page: all its offsets are within bounds, and each node has exactly one pointer.
 package struct Page: Sendable {
     package let number: UInt64
     package let isLeaf: Bool
-    /// The number of nodes.
+    /// The number of nodes on the page: key-value pairs in a leaf, or references to child pages in a branch.
     package let count: Int
     private let bytes: [UInt8]
 
@@ -20,7 +20,7 @@ package struct Page: Sendable {
         case inline(Range<Int>)
         /// The value is stored in consecutive overflow pages, starting at `page`.
         case overflow(page: UInt64, size: Int)
-        /// The value is the record of a table.
+        /// The value is LMDB's record of a table's B-tree, as found in the list of tables.
         case tree(TreeRecord)
     }
 
@@ -88,7 +88,7 @@ package struct Page: Sendable {
     /// check that detects a node without a pointer, a node with two pointers, or a wrong length. The caller must have
     /// checked that all nodes are within the page.
     private static func isFilled(_ span: Span<UInt8>, from upper: Int, by count: Int, isLeaf: Bool) -> Bool {
-        // One bit for each offset at which a node can start.
+        // A bitmap with one bit for each even offset of the page; a bit is set if a node pointer refers to that offset.
         var named = [UInt64](repeating: 0, count: span.count / 128 + 1)
         for index in 0..<count {
             let node = Int(span.little16(at: headerSize + 2 * index))
@@ -126,20 +126,20 @@ package struct Page: Sendable {
         return start..<(start + Int(bytes.span.little16(at: start - 2)))
     }
 
-    /// A node's key.
+    /// Returns a copy of the key of the node at `index`.
     package func key(_ index: Int) -> [UInt8] { Array(bytes[keyRange(index)]) }
 
     /// Returns a copy of the page's bytes in `range`.
     package func bytes(_ range: Range<Int>) -> [UInt8] { Array(bytes[range]) }
 
-    /// The page to which a branch's node refers.
+    /// Returns the number of the child page to which the node at `index` of a branch page refers.
     package func child(_ index: Int) -> UInt64 {
         let node = node(index)
         let span = bytes.span
         return UInt64(span.little32(at: node)) | UInt64(span.little16(at: node + 4)) << 32
     }
 
-    /// The value of a leaf's node.
+    /// Returns the location of the value of the node at `index` of a leaf page.
     package func value(_ index: Int) -> Value {
         let node = node(index)
         let start = keyRange(index).upperBound
@@ -152,7 +152,7 @@ package struct Page: Sendable {
         }
     }
 
-    /// What is wrong with the position of a node's key.
+    /// A way in which a node's key violates the sort order of the B-tree.
     enum Misplacement {
         /// The key is not greater than the one before it.
         case unordered
@@ -175,19 +175,20 @@ package struct Page: Sendable {
         }
     }
 
-    /// The first node with a meaningful key; the key of a branch's first node can be out of date.
+    /// The index of the first node whose key must be in order; LMDB ignores the first key of a branch page, which can
+    /// be out of date.
     var firstKey: Int { isLeaf ? 0 : 1 }
 
-    /// What is wrong with the position of a node's key, relative to the key before it and to `bounds`; nil for a
-    /// correct one.
+    /// Checks the key of `node` against the previous key and against `bounds`; returns the violation, or nil if there
+    /// is none.
     func misplacement(of node: Int, in bounds: Bounds, isByNumber: Bool) -> Misplacement? {
         let key = keyRange(node)
         guard node == firstKey || isBelow(keyRange(node - 1), key, isByNumber) else { return .unordered }
         // In ascending order, it is enough to check the first and the last key against the bounds.
         if node == firstKey, let lower = bounds.lower {
             let key = Array(bytes[key])
-            // The subtree before a branch's first key also has keys at or above the lower bound, so that key must be
-            // greater.
+            // A leaf's first key may equal the lower bound. A branch's first separator must be greater, because the
+            // subtree to its left holds at least one smaller key that is itself at or above the bound.
             let isAbove =
                 isLeaf
                 ? !Self.isBelow(key, lower, isByNumber: isByNumber) : Self.isBelow(lower, key, isByNumber: isByNumber)

@@ -7,9 +7,9 @@
 package struct PageCursor {
     private struct Step {
         var page: Page
-        /// The current node.
+        /// The index of the node in `page` at which the cursor stands.
         var node: Int
-        /// The range of the page's keys.
+        /// The range in which the page's keys must lie, according to its parent pages.
         var bounds: Page.Bounds
     }
 
@@ -18,17 +18,18 @@ package struct PageCursor {
     private let lastPage: UInt64
     /// Whether the keys are native integers, as in the free list.
     private let isByNumber: Bool
-    /// The pages from the root to the current leaf page; empty at the end.
+    /// The path from the root to the current leaf page; empty once the iteration has ended.
     private var steps: [Step] = []
     private var visited: UInt64 = 0
     /// The pair just before the starting point; nil if the iteration started at the first pair.
     private var before: (page: Page, node: Int)?
-    /// The number of pairs so far; nil if the iteration did not start at the first pair.
+    /// The number of pairs visited so far, for comparison with the tree's recorded count; nil if the iteration did not
+    /// start at the first pair.
     private var pairs: UInt64? = 0
     /// The current pair's key.
     package private(set) var key: [UInt8] = []
     private var hasKey = false
-    /// The current pair's value, as its node describes it.
+    /// The location of the current pair's value, which is inline or in overflow pages, or the record of a table.
     package private(set) var entry: Page.Value = .inline(0..<0)
 
     /// The greatest depth of a tree that LMDB supports.
@@ -112,10 +113,11 @@ package struct PageCursor {
         return true
     }
 
-    /// The key before the first pair, if the iteration started at a key; nil where none exists.
+    /// The key that precedes the cursor's starting point; nil if the cursor started at the beginning of the tree.
     var keyBefore: [UInt8]? { before.map { $0.page.key($0.node) } }
 
-    /// The pair before the first one, if the iteration started at a key; nil where none exists.
+    /// Reads the pair that precedes the cursor's starting point; nil if the cursor started at the beginning of the
+    /// tree.
     func pairBefore() throws(PageError) -> (key: [UInt8], value: [UInt8])? {
         guard let before else { return nil }
         let value = try file.value(before.page.value(before.node), on: before.page, lastPage: lastPage)
@@ -146,7 +148,8 @@ package struct PageCursor {
         }
     }
 
-    /// Reads a page of the tree and checks its kind; the root is at level 1.
+    /// Reads a page of the tree, and throws unless it is a leaf at the last level or a branch above it; the root is at
+    /// level 1.
     private func page(_ number: UInt64, at level: Int, below parent: Page?) throws(PageError) -> Page {
         guard number >= 2, number <= lastPage else {
             throw PageError("it refers to page \(number), which the file does not have", page: parent?.number)

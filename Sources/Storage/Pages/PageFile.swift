@@ -23,7 +23,8 @@ package final class PageFile: Sendable {
             pageSize = try Self.meta(file, slot: 0, at: 0).pageSize
         } catch {
             if error.system != nil { throw error }
-            // The offset of the second meta page depends on the page size, so try all sizes.
+            // The first meta page is damaged, so use the second. Its offset is the unknown page size, so try each size
+            // from 512 bytes to 64 KiB.
             let sizes = (9...16).map { 1 << $0 }
             let second = sizes.first { (try? Self.meta(file, slot: 1, at: Int64($0)))?.pageSize == $0 }
             guard let second else { throw error }
@@ -61,7 +62,8 @@ package final class PageFile: Sendable {
             return try Self.read(file, count, at: offset)
         } catch {
             guard isSalvaging, error.system?.number == EIO else { throw error }
-            // Read sector by sector, up to the end of the file.
+            // After an I/O error, retry sector by sector and substitute zeros for each unreadable one. Stop at the end
+            // of the file.
             var bytes: [UInt8] = []
             while bytes.count < count {
                 let piece = min(Self.sectorSize, count - bytes.count)
@@ -88,7 +90,7 @@ package final class PageFile: Sendable {
         return meta
     }
 
-    /// Reads the state after the last commit.
+    /// Returns the newer of the two meta pages, which describes the last commit.
     ///
     /// - Throws: ``PageError`` if one of the two meta pages is damaged, because the last commit is then unknown.
     package func newestMeta() throws(PageError) -> Meta {
@@ -159,7 +161,7 @@ package final class PageFile: Sendable {
         try Page(try bytes(of: number), number: number)
     }
 
-    /// Reads a value of the leaf page `page`.
+    /// Reads the bytes of a value of the leaf `page`, from the leaf itself or from the value's overflow pages.
     func value(_ value: Page.Value, on page: Page, lastPage: UInt64) throws(PageError) -> [UInt8] {
         switch value {
         case .inline(let range): return page.bytes(range)
@@ -245,7 +247,8 @@ package struct PageSnapshot: Sendable {
         return try PageCursor(file, tree, lastPage: meta.lastPage, from: start)
     }
 
-    /// Returns a cursor that skips the first pairs of a table, whose keys are `front`.
+    /// Returns a cursor that starts after the first pairs of a table; `front` lists the keys of the pairs to skip, in
+    /// order, and must not be empty.
     package func cursor(_ tree: TreeRecord, behind front: [[UInt8]]) throws(PageError) -> PageCursor {
         var cursor = try cursor(tree, from: front[front.count - 1])
         // With damaged keys, the search can find another pair with the same key, so also compare the key before it.
@@ -274,7 +277,7 @@ package struct PageSnapshot: Sendable {
         return [(cursor.key, try cursor.value()), before].compactMap(\.self)
     }
 
-    /// The free pages inside the file, in the order of the transactions that freed them.
+    /// Returns the numbers of the file's free pages, in the order of the transactions that freed them.
     package func freePages() throws(PageError) -> [UInt64] {
         var pages: [UInt64] = []
         var cursor = try PageCursor(file, meta.free, lastPage: meta.lastPage, isByNumber: true)

@@ -25,7 +25,7 @@ extension PageFile {
         for size in [4096, 8192, 16_384, 32_768, 65_536, 2048, 1024, 512] {
             let candidate = PageFile(salvaging: file, pageSize: size)
             let pages = try candidate.pages()
-            // Check up to 4,096 pages, evenly distributed over the file.
+            // Sample the headers of a few thousand pages, evenly distributed over the file.
             let step = max(1, pages / 4096)
             var fits = 0
             for page in stride(from: 2, to: pages, by: Int(step)) {

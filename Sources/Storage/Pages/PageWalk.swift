@@ -3,7 +3,7 @@
 /// The walk verifies that the trees are complete and in order, that no page is used twice or both free and in use, and
 /// that LMDB's counts are correct.
 package struct PageWalk: Sendable {
-    /// One problem.
+    /// One problem that the walk found in the data file.
     package struct Finding: Sendable, Hashable {
         /// A short, stable identifier of the problem, for scripts.
         package var code: String
@@ -20,22 +20,23 @@ package struct PageWalk: Sendable {
         /// Everything that LMDB needs to find and free pages.
         ///
         /// This covers the free list, the list of tables, every branch page, and the header of each leaf page. Leaf
-        /// pages are read in full, except in long tables, where only the last leaf is.
+        /// pages are read in full, except in the tables that `isLong` selects, where only the last leaf is.
         case branches
-        /// Branch pages, leaf pages and the free list.
+        /// Every branch page and every leaf page in full, and the free list.
         case trees
-        /// Also the first overflow page of each large value, which holds the value's page count.
+        /// Everything in `trees`, and the first overflow page of each large value, which holds the value's page count.
         case values
     }
 
     package private(set) var findings: [Finding] = []
-    /// The pages in use.
+    /// The pages in use: the two meta pages, and every page that the walk has reached through a tree.
     package private(set) var reached: PageSet
     /// The pages in the free list.
     package private(set) var free: PageSet
     /// The leaf pages of the tables, in the order of their keys.
     package private(set) var leaves: [(table: String, page: UInt64)] = []
-    /// The pages of the free list and of the list of tables, and the two meta pages.
+    /// The pages that hold LMDB's own metadata: the two meta pages, and the trees of the free list and the list of
+    /// tables.
     package private(set) var listed: PageSet
     /// The number of pairs in all tables, according to the list of tables.
     package private(set) var entries: UInt64 = 0
@@ -58,9 +59,10 @@ package struct PageWalk: Sendable {
     /// The maximum number of findings to keep.
     private static let findingsMax = 1000
 
-    /// Walks over the pages to which `meta` refers.
+    /// Walks all pages that are reachable from `meta`, and records the problems in `findings`.
     ///
-    /// `isLong`: Whether a table is long, so that ``Depth/branches`` does not read all of its leaf pages.
+    /// `isLong`: Whether the named table can be so large that ``Depth/branches`` should read only its last leaf in
+    /// full.
     package init(
         _ file: PageFile,
         _ meta: Meta,
@@ -159,7 +161,7 @@ package struct PageWalk: Sendable {
         }
     }
 
-    /// The pages in a row of the free list.
+    /// Reads a row of the free list, and returns the page numbers that it lists as free.
     private func identifiers(_ value: Page.Value, _ leaf: Page) throws(PageError) -> [UInt64] {
         if case .tree = value { throw PageError("a row of the free list is a table", page: leaf.number) }
         let row = try file.value(value, on: leaf, lastPage: reached.end - 1)
@@ -187,7 +189,8 @@ package struct PageWalk: Sendable {
         return tables
     }
 
-    /// A page to visit, with its level and the range of its keys.
+    /// A page that the walk has yet to read, with its level in the tree (1 for the root) and the range allowed for its
+    /// keys.
     private struct Visit {
         var page: UInt64
         var level: Int
@@ -215,7 +218,8 @@ package struct PageWalk: Sendable {
         }
         let isTable = !Self.lists.contains(name)
         let readsLeaves = depth >= .trees || !isTable || !isLong(name)
-        // The free list's record also has the flags of the environment.
+        // LMDB also stores the environment's flags in the free list's record, so test only its integer-key flag. Every
+        // other tree must have no flags.
         guard isByNumber ? tree.flags & Self.byNumber != 0 : tree.flags == 0 else {
             isWhole = false
             return note("flags", "the tree has the flags \(tree.flags)", name, page: tree.root)
@@ -268,7 +272,8 @@ package struct PageWalk: Sendable {
             }
         }
         if !readsValues(of: name) { counted.overflowPages = tree.overflowPages }
-        // Damage also changes the counts, but was already reported.
+        // An unreadable page also makes the counts differ, but it has been reported already, so compare them only for
+        // an undamaged tree.
         if !isDamaged, counted != tree {
             let message =
                 "it has \(counted.branchPages) branch pages, \(counted.leafPages) leaf pages, \(counted.overflowPages) "
@@ -280,11 +285,11 @@ package struct PageWalk: Sendable {
 
     private static let freeListName = "the free list"
     private static let tableListName = "the list of tables"
-    /// The names of the two databases of a meta page.
+    /// The names under which findings refer to LMDB's two internal trees: the free list and the list of tables.
     package static let lists = [freeListName, tableListName]
     static let byNumber: UInt16 = 0x08
 
-    /// Marks the overflow pages of a large value as used, and returns their number.
+    /// Marks the overflow pages of a large value as used, and returns how many there are.
     private mutating func useValue(
         _ first: UInt64,
         _ size: Int,
@@ -296,7 +301,8 @@ package struct PageWalk: Sendable {
             note("value", "a value of \(size) bytes at page \(first) extends outside the file", table, page: leaf)
             return pages
         }
-        // Only the first page has the actual number of pages, which can be more than the value needs.
+        // A value can occupy more pages than its size requires. The true count is in the header of its first overflow
+        // page.
         var taken = pages
         if readsValues(of: table) {
             let header = try file.header(of: first)
@@ -318,7 +324,8 @@ package struct PageWalk: Sendable {
 
     private func readsValues(of table: String) -> Bool { depth == .values || table == Self.freeListName }
 
-    /// Checks the tables' records against the free list and the last page, which detects a torn meta page.
+    /// Detects a torn meta page by checking that no table's root is free, and that the used and free pages together fit
+    /// in the file.
     private mutating func compare(_ tables: [TreeRecord]) {
         for tree in tables where !tree.isEmpty && free.contains(tree.root) {
             note("free", "it is the root of a table, but is in the free list", page: tree.root)
