@@ -4,7 +4,7 @@ package import Platform
 package import RegionFailover
 package import ReplayFormat
 
-/// Runs system calls, and converts their error.
+/// Runs `body`, which makes system calls, and rethrows its `SystemError` as a `HoldfastError`.
 package func system<Result>(_ body: () throws(SystemError) -> Result) throws(HoldfastError) -> Result {
     do throws(SystemError) {
         return try body()
@@ -13,7 +13,7 @@ package func system<Result>(_ body: () throws(SystemError) -> Result) throws(Hol
     }
 }
 
-/// Reads pages, and converts their error.
+/// Runs `body`, which reads pages of the data file, and rethrows its `PageError` as a `HoldfastError`.
 package func pages<Result>(_ body: () throws(PageError) -> Result) throws(HoldfastError) -> Result {
     do throws(PageError) {
         return try body()
@@ -22,7 +22,7 @@ package func pages<Result>(_ body: () throws(PageError) -> Result) throws(Holdfa
     }
 }
 
-/// Runs calls to LMDB, and converts their error.
+/// Runs `body`, which calls LMDB, and rethrows its `LMDBError` as a `HoldfastError`.
 package func engine<Result: ~Copyable>(_ body: () throws(LMDBError) -> Result) throws(HoldfastError) -> Result {
     do throws(LMDBError) {
         return try body()
@@ -31,7 +31,7 @@ package func engine<Result: ~Copyable>(_ body: () throws(LMDBError) -> Result) t
     }
 }
 
-/// Runs calls of the failover machine, and converts their error.
+/// Runs `body`, which calls the failover state machine, and rethrows its `FailoverError` as a `HoldfastError`.
 package func deciding<Result>(_ body: () throws(FailoverError) -> Result) throws(HoldfastError) -> Result {
     do throws(FailoverError) {
         return try body()
@@ -40,9 +40,10 @@ package func deciding<Result>(_ body: () throws(FailoverError) -> Result) throws
     }
 }
 
-/// Decodes bytes of the on-disk format, and converts the error.
+/// Runs `body`, which decodes stored bytes, and rethrows its `FormatError` as a `HoldfastError` with the code
+/// `damaged`.
 ///
-/// `what`: What the bytes are, for the message.
+/// `what`: The name of the data being decoded, such as "The superblock", with which the error message begins.
 package func format<Result>(
     _ what: @autoclosure () -> String,
     _ body: () throws(FormatError) -> Result
@@ -62,7 +63,7 @@ extension HoldfastError {
         return error
     }
 
-    /// Converts an error of the failover machine.
+    /// Converts an error of the failover state machine, keeping its message and details.
     package init(_ error: FailoverError) {
         let code: Code =
             switch error.code {
@@ -83,7 +84,7 @@ extension HoldfastError {
         field = error.field
     }
 
-    /// Converts an LMDB status to the error code that says what to do.
+    /// Converts an LMDB status to an error whose code and message tell the caller how to recover.
     ///
     /// Every LMDB error is converted here.
     package init(_ error: LMDBError) {
@@ -137,7 +138,7 @@ extension HoldfastError {
         systemCall = error.description
     }
 
-    /// Converts an `errno` to the error code that says what to do.
+    /// Converts an `errno` to an error whose code and message tell the caller how to recover.
     ///
     /// Every system error is converted here.
     package init(_ error: SystemError) {
@@ -195,9 +196,9 @@ extension HoldfastError {
         }
     }
 
-    /// Converts an error of the on-disk format.
+    /// Converts a failure to decode stored bytes to an error with the code `damaged`.
     ///
-    /// `what`: What the bytes are, for the message.
+    /// `what`: The name of the data being decoded, such as "The superblock", with which the error message begins.
     package init(_ error: FormatError, in what: String) {
         self.init(
             code: .damaged,

@@ -1,17 +1,19 @@
 /// An error message whose parts can be marked with a meaning, so that a caller can replace them.
 ///
-/// For example, the library says "write 3 of the call". The command-line tool replaces this with the line of its input.
+/// For example, the library identifies a write by its index in an append, as in "Write 3". The command-line tool
+/// replaces this with the line of its input.
 package struct ErrorText: Sendable, ExpressibleByStringInterpolation, CustomStringConvertible {
     package enum Meaning: Sendable {
-        /// The process that has the store open, as the LOCK file names it.
+        /// The part of an error message that names the process that has the store open, according to the LOCK file.
         case owner
-        /// The statement that nothing of the call was queued.
+        /// The part of an error message that says that none of the failed append's writes was queued.
         case nothingQueued
-        /// The number of the write in its call.
+        /// The part of an error message that identifies a write by its index in the append, such as "Write 3".
         case place
-        /// The statement that a write differs from the earlier write at this index of the call.
+        /// The part of an error message that says that a write conflicts with an earlier one of the same append; `from`
+        /// is the earlier write's index.
         case difference(from: Int)
-        /// The first steps after damage was found.
+        /// The part of an error message that tells the operator what to do first about a damaged data file.
         case advice
     }
 

@@ -47,33 +47,33 @@ public struct HoldfastError: Error, Sendable, Hashable {
         ///
         /// Nothing changed. ``HoldfastError/count`` is the current epoch.
         public static var staleEpoch: Self { Self(.staleEpoch) }
-        /// A configuration or a name is not valid; ``HoldfastError/field`` names the part.
+        /// A configuration or a name is not valid; ``HoldfastError/field`` names the invalid setting or argument.
         ///
         /// Nothing changed.
         public static var invalidConfiguration: Self { Self(.invalidConfiguration) }
         /// The call would exceed the limit that ``HoldfastError/field`` names.
         ///
-        /// Nothing of the call was queued.
+        /// None of the call's writes was queued.
         ///
         /// Replay and acknowledge queued writes, raise the limit, or free disk space, and then retry the append. If
         /// ``HoldfastError/neverFits`` is true, the call alone exceeds the limit, and draining the queue does not help.
         public static var full: Self { Self(.full) }
         /// A key, a value, a clock or the whole call is over its size limit.
         ///
-        /// Nothing of the call was queued.
+        /// None of the call's writes was queued.
         public static var tooLarge: Self { Self(.tooLarge) }
         /// The identity of the write at ``HoldfastError/index`` is older than the queue's deduplication window, so the
         /// store cannot determine whether it is a duplicate.
         ///
-        /// Nothing of the call was queued. Give new writes a sequence above ``HoldfastError/floor``, or a greater
-        /// incarnation.
+        /// None of the call's writes was queued. Give new writes a sequence number above ``HoldfastError/floor``, or a
+        /// greater incarnation.
         public static var identityBelowFloor: Self { Self(.identityBelowFloor) }
         /// The write at ``HoldfastError/index`` has the same identity as a different write.
         ///
         /// The other write is in the same call, or is queued for ``HoldfastError/region`` at position
-        /// ``HoldfastError/count``. Nothing of the call was queued.
+        /// ``HoldfastError/count``. None of the call's writes was queued.
         public static var identityConflict: Self { Self(.identityConflict) }
-        /// Nothing has been queued at that position yet.
+        /// The call refers to a position that the queue has not assigned to an entry yet.
         ///
         /// Nothing changed.
         public static var positionOutOfRange: Self { Self(.positionOutOfRange) }
@@ -87,7 +87,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         public static var staleToken: Self { Self(.staleToken) }
         /// The task was cancelled before the call's transaction began.
         ///
-        /// Nothing of the call was queued.
+        /// None of the call's writes was queued.
         public static var cancelled: Self { Self(.cancelled) }
         /// The store has been closed.
         ///
@@ -159,7 +159,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         /// Nothing changed.
         public static var malformedRequest: Self { Self(.malformedRequest) }
 
-        // Replication:
+        // Errors of replicated stores:
 
         /// The proposal's session has expired, or the replicas no longer retain the result of its command.
         ///
@@ -175,15 +175,15 @@ public struct HoldfastError: Error, Sendable, Hashable {
         /// Propose the same command again with the same identity. The replicas deduplicate it, so it is executed only
         /// once.
         public static var outcomeUnknown: Self { Self(.outcomeUnknown) }
-        /// The command's time is too far ahead of the log's time.
+        /// The timestamp of the proposed command is too far ahead of the replicated log's time.
         ///
         /// Nothing changed. Check the proposer's clock.
         public static var clockStep: Self { Self(.clockStep) }
-        /// The log has no deployment yet.
+        /// No command in the replicated log has configured the deployment's regions yet.
         ///
-        /// Nothing changed; configure it first.
+        /// Nothing changed; configure the deployment first.
         public static var notConfigured: Self { Self(.notConfigured) }
-        /// Parts of the command are missing in the log.
+        /// A large command was proposed in several parts, and some of them are missing from the replicated log.
         ///
         /// Nothing was executed. Propose all parts again under the same identity.
         public static var partMissing: Self { Self(.partMissing) }
@@ -240,7 +240,8 @@ public struct HoldfastError: Error, Sendable, Hashable {
         case readOnly
         /// Pages of the data file are damaged.
         case pages
-        /// A copy differs from its source, and the commands in the message are for the source.
+        /// The copy of a store failed verification, so the commands that the message suggests are to be run on the
+        /// source.
         case copy
     }
 
@@ -263,7 +264,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         var reason: Reason?
     }
 
-    /// Keeps the error small, since every throwing call reserves space for one.
+    /// Stores the details on the heap, which keeps the error small; every throwing call reserves stack space for one.
     private indirect enum Box: Sendable, Hashable { case details(Details) }
 
     private var box: Box
@@ -308,7 +309,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         get { details.state }
         set { details.state = newValue }
     }
-    /// What was attempted, for ``Code/illegalTransition``.
+    /// The name of the operation that the region's role or state did not allow, for ``Code/illegalTransition``.
     public var attempted: String? {
         get { details.attempted }
         set { details.attempted = newValue }
@@ -323,7 +324,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         get { details.field }
         set { details.field = newValue }
     }
-    /// The index of the write in the call, from 0.
+    /// The zero-based index of the offending write among the writes that were passed to the append.
     public var index: Int? {
         get { details.index }
         set { details.index = newValue }
@@ -411,14 +412,14 @@ extension HoldfastError {
     /// Whether the call hit a limit but may succeed once capacity is freed.
     package var isWantOfRoom: Bool { code == .full && !neverFits }
 
-    /// The same error with its exact cause.
+    /// Returns a copy of the error with its `reason` set.
     package func because(_ reason: Reason) -> Self {
         var error = self
         error.reason = reason
         return error
     }
 
-    /// The same error with the store's path.
+    /// Returns a copy of the error with `path` as the store's directory, unless the error already has a path.
     package func at(_ path: String) -> Self {
         var error = self
         error.path = error.path ?? path

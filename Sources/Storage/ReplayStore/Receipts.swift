@@ -15,9 +15,10 @@ public struct AppendReceipt: Sendable, Hashable {
 
     /// The region whose queue received the writes.
     public var region: RegionID
-    /// The positions of the writes that were queued, in the order of the call; empty when all were duplicates.
+    /// The queue positions of the new entries, in the order in which the writes were passed; empty if all were
+    /// duplicates.
     public var positions: Range<UInt64>
-    /// The zero-based indices of the call's writes that the queue had already accepted.
+    /// The zero-based indices, among the writes passed to the append, of those that the queue had already accepted.
     ///
     /// These duplicates were not queued again.
     public var duplicates: [Int]
@@ -84,9 +85,9 @@ public struct AcknowledgeReceipt: Sendable, Hashable {
 
 /// The entries that a drain removed from a queue.
 public struct DrainReceipt: Sendable, Hashable {
-    /// The entries, in order.
+    /// The drained entries, in queue order.
     ///
-    /// They have left the queue.
+    /// They have already been removed from the queue.
     public var entries: [QueueEntry]
     /// The number of entries that are still queued.
     public var remaining: UInt64
@@ -132,7 +133,7 @@ public struct QueueStatistics: Sendable, Hashable {
     public var lost: UInt64
     /// The total number of dead letters that were requeued, each at a new position.
     public var retried: UInt64
-    /// The number of times that the region has rejected the entry at the cursor.
+    /// The number of times that the region has rejected the entry at the head of the queue.
     public var attempts: UInt32
     /// Whether the region needs a resync, because replay alone cannot bring it up to date.
     public var needsResync: Bool
@@ -176,7 +177,7 @@ extension QueueStatistics {
         oldestEnqueuedAt.map { max(0, now.milliseconds(since: $0)) } ?? 0
     }
 
-    /// Returns the fraction that is used of the queue's entry, byte or age limit, whichever is highest.
+    /// Returns how full the queue is, as the highest fraction used of its entry, byte and age limits.
     ///
     /// A value of 1 means that a limit has been reached. The result is nil if the queue has no limits.
     public func limitUse(at now: Timestamp) -> Double? {
@@ -191,8 +192,8 @@ extension QueueStatistics {
 }
 
 extension TotalLimits {
-    /// Returns the fraction that is used of the store-wide entry or byte limit, whichever is higher; nil without
-    /// limits.
+    /// Returns how full `queues` are together, as the higher fraction used of the total entry and byte limits; nil if
+    /// neither is set.
     package func use(of queues: [QueueStatistics]) -> Double? {
         func use(_ most: UInt64?, _ value: (QueueStatistics) -> UInt64) -> Double? {
             guard let most else { return nil }

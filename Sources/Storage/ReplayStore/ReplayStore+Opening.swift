@@ -8,7 +8,8 @@ internal import ReplayFormat
 extension ReplayStore {
     /// Opens LMDB's environment for the writer, after every check that does not need LMDB.
     ///
-    /// `held`: Keeps the directory locked, even if this function throws after taking the lock.
+    /// `held`: Receives the locked directory, so that the caller keeps the lock even if this function throws
+    /// afterwards.
     static func prepareCore(
         _ path: String,
         _ opening: Opening,
@@ -154,7 +155,7 @@ extension ReplayStore {
 }
 
 extension [UInt8] {
-    /// Two hexadecimal digits for each byte.
+    /// The bytes as a hexadecimal string, with two lower-case digits for each byte.
     package var hex: String {
         map { byte in
             let digits = String(byte, radix: 16)

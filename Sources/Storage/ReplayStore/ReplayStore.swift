@@ -27,13 +27,14 @@ package final class ReplayStore: Sendable {
     package var signal: QueueSignal { groupCommit.signal }
     /// Counts the heartbeats of each region, and wakes the replays that wait for one.
     package let heartbeats = QueueSignal()
-    /// The queues that a replay or a drain has claimed, keyed by region.
+    /// For each region whose queue a replay or a drain has claimed for exclusive use, the random number that identifies
+    /// the claim.
     let claims = Lock<[RegionID: UInt64]>([:])
     /// The blocks that the last read of each region has prefetched.
     let loaded = Lock<[RegionID: LoadedBlocks]>([:])
     /// The fencing epoch as of the last commit.
     package var epoch: UInt64 { catalog.withLock { $0.epoch } }
-    /// Runs reads, and lets `close` wait for them.
+    /// The concurrent dispatch queue on which all reads run; `close` waits for them with a barrier.
     let readers = DispatchQueue(label: "holdfast.read", attributes: .concurrent)
 
     /// The resources that reads need, which are released when the store closes.
@@ -112,8 +113,8 @@ package final class ReplayStore: Sendable {
         } catch {
             failure = error.at(path)
         }
-        // `serve` has released the environment. Release the lock only after that, and report the result last: the
-        // caller may open the store again at once.
+        // `serve` has released its references to the LMDB environment. Close the environment, then unlock the
+        // directory, and only then report a failure or the close, because the caller may reopen the store at once.
         directory?.closeEnvironment()
         directory = nil
         if let failure { opened(.failure(failure)) }
@@ -143,7 +144,7 @@ package final class ReplayStore: Sendable {
                 if case .new = opening { try syncNames(path) }
                 try directory.noteStore()
             } catch {
-                // Creation failed: remove the file, even if the commit succeeded.
+                // If creating the store failed, remove the data file, even if its first commit succeeded.
                 if case .new = opening { try? FileSystem.remove(path + "/" + DataFile.name) }
                 // Damage is found before anything is written, so the reserved space can be released. That is not safe
                 // after a failed commit, when the required length of the file is unknown.
@@ -157,9 +158,11 @@ package final class ReplayStore: Sendable {
         }
         Transactor.run(groupCommit, core)
         FaultPoint.reach(.close)
-        // After a failure, the content of the file and the length that it needs are unknown.
+        // After a failure (`poison`), the file's content and required length are unknown, so skip the final checkpoint
+        // and the truncation.
         guard groupCommit.staged.withLock({ $0.poison == nil }) else {
-            // Release the directory only when nothing writes to it any more.
+            // Wait for a running background checkpoint, so that the directory is unlocked only when nothing writes to
+            // it.
             try? core.running?.wait()
             return
         }
@@ -184,9 +187,9 @@ package final class ReplayStore: Sendable {
         let value = try prepare(&transaction)
         if let failure = core.failure { throw failure }
         guard core.changes > 0 || !wasClosed || core.isAhead else {
-            // The data file is complete and synced, so any journal files are leftovers of a retired journal. After an
-            // unclean shutdown they must stay until the next commit, because the commit that retired the journal may
-            // exist only in the page cache.
+            // The data file is complete and synced, so any journal files are obsolete and can be removed. This would
+            // not be safe after an unclean shutdown, when the commit that made them obsolete may exist only in the page
+            // cache.
             core.journal.remove()
             return value
         }
@@ -201,7 +204,8 @@ package final class ReplayStore: Sendable {
         return value
     }
 
-    /// Syncs the directory of a new store and its parent, so that the names in both are durable.
+    /// Syncs a new store's directory and its parent, so that the directory entries of the store and its files are
+    /// durable.
     private static func syncNames(_ path: String) throws(HoldfastError) {
         try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }
         FaultPoint.reach(.namesSync)
@@ -211,7 +215,7 @@ package final class ReplayStore: Sendable {
 
     /// Closes the store, and releases the directory.
     ///
-    /// Work that was submitted before is finished and synced first.
+    /// Appends and transactions that were submitted earlier are completed and synced first.
     ///
     /// Calling it again does nothing.
     package func close() async {
@@ -306,7 +310,7 @@ package final class ReplayStore: Sendable {
         }
     }
 
-    /// Counts a call that waited for capacity and was rejected in the end.
+    /// Increments the metric of refused calls for an append that waited for queue capacity and was finally rejected.
     package func countRefusedCall() { StoreMetrics().refusedCall() }
 
     private func cancel(_ call: AppendCall) {
@@ -321,9 +325,10 @@ package final class ReplayStore: Sendable {
 
     /// Runs `body` in a transaction, ahead of the pending appends.
     ///
-    /// `puts` gives an upper bound, in bytes, for each large value that `body` stores. On a full disk such a
-    /// transaction is rejected like an append, which keeps the reserve for transactions that only remove data. Set
-    /// `isShort` if the transaction takes no longer than a small append, so that it may run on the caller's thread.
+    /// `puts` gives an upper bound, in bytes, for each large value that `body` stores. On a full disk, a transaction
+    /// with such values is rejected like an append, which keeps the reserved disk space for transactions that only
+    /// remove data. Set `isShort` if the transaction takes no longer than a small append, so that it may run on the
+    /// caller's thread.
     ///
     /// - Returns: The result of `body`, once the transaction is durable.
     package func transact<Value: Sendable>(

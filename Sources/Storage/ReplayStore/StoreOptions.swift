@@ -19,9 +19,9 @@ public struct StoreOptions: Sendable {
     /// while it is open.
     ///
     /// The stores of a process share its address space, and leave a quarter of it to the heap. With the default, the
-    /// first four open stores get 4 TiB each and later ones get less, but at least 28 GiB up to the thousandth. A store
-    /// also gets at least twice the size of its file, if there is room. Any other value is granted in full if it is at
-    /// most half of the available address space.
+    /// first four open stores get 4 TiB each. Later ones get less, but each of the first thousand gets at least 28 GiB.
+    /// A store also gets at least twice the size of its file, if there is room. A value other than the default is
+    /// granted in full if it is at most half of the available address space.
     public var mapSizeBytes: Int
     /// The store's logger.
     ///
@@ -37,9 +37,10 @@ public struct StoreOptions: Sendable {
     /// The size of each journal file in bytes; a checkpoint starts when a file is full.
     package var journalFileBytes = Self.journal.fileBytes
 
-    /// The defaults of the two options above.
+    /// The defaults of `transactionsBeforeJournal` and `journalFileBytes`.
     ///
-    /// Tests change them with `HOLDFAST_JOURNAL=transactions:bytes`, which also reaches the programs that they start.
+    /// Tests override them with the environment variable `HOLDFAST_JOURNAL=transactions:bytes`, which their child
+    /// processes inherit.
     private static let journal: (transactions: Int, fileBytes: Int) = {
         let numbers = System.variable("HOLDFAST_JOURNAL")?.split(separator: ":").compactMap { Int($0) } ?? []
         return numbers.count == 2 ? (numbers[0], numbers[1]) : (8, Journal.Limits().fileSizeBytes)
@@ -84,17 +85,18 @@ public enum StoreLimits {
     public static let readersMax = 126
     /// The size of LMDB's reader table: one slot for each reader, and one for the writing process.
     package static let readerPlaces = readersMax + 1
-    /// Address space that a store asks for by default: 4 TiB.
+    /// The address space, in bytes, that a store requests for its memory map by default: 4 TiB.
     public static let mapSizeBytes = AddressSpace.defaultMapBytes
-    /// LMDB databases that may be open at once: three for each of 256 regions, and room for regions that are added and
-    /// removed.
+    /// The maximum number of LMDB databases that can be open at once: three for each of 256 regions, plus spares for
+    /// regions that are added and removed.
     package static let databasesMax = 2048
 }
 
 extension StoreLimits {
-    /// Refuses a call with too many writes.
+    /// Throws `tooLarge` if an append has more than `callEntriesMax` writes.
     ///
-    /// `isAll`: Whether `count` is the number of all its writes; otherwise there may be more.
+    /// `isAll`: Whether `count` is the append's exact number of writes, rather than a lower bound; it affects only the
+    /// message.
     package static func checkCall(_ count: Int, isAll: Bool = true) throws(HoldfastError) {
         guard count > callEntriesMax else { return }
         throw .tooLarge(

@@ -14,12 +14,14 @@ struct CopyWatch {
     private let directory: String
     private let environment: Environment
     private var events: DirectoryEvents?
-    /// How many checkpoints there were before the watch began.
+    /// The number of calls to `isCopying()` before the directory watch began; the fourth call starts the watch.
     private var checkpoints = 0
     private var readers = FileReaders()
-    /// The monotonic time until which a copy is expected to open its next file.
+    /// The monotonic time, in nanoseconds, until which a copy still counts as running because it may open its next
+    /// file.
     private var gapEnd: UInt64 = 0
-    /// The monotonic time at which protection ends, even if the other program still has the data file open.
+    /// The monotonic time, in nanoseconds, at which the pinned commit is released even if the copying program still has
+    /// the data file open.
     private var deadline: UInt64 = 0
     /// A read transaction that keeps LMDB from reusing the pages of a commit.
     private var pin: TransactionRows?
@@ -32,7 +34,7 @@ struct CopyWatch {
     /// The assumed minimum speed of a copy, in bytes per second, from which the deadline is computed.
     private static let speedMin: UInt64 = 20 << 20
 
-    /// Begins to watch the directory.
+    /// Starts watching the store's directory for files being opened and closed, unless it is watched already.
     mutating func begin() { events = events ?? DirectoryEvents(directory, counting: DataFile.name) }
 
     /// Discards the events that this process caused by opening the journal's files.
@@ -46,10 +48,12 @@ struct CopyWatch {
 
     /// Returns whether a copy is in progress, and pins or releases the current commit accordingly.
     ///
-    /// Call it before each checkpoint, before the first record after one, and before a journal file is overwritten.
+    /// Call it before each checkpoint, before the first journal record after a checkpoint, and before a journal file is
+    /// overwritten.
     ///
-    /// Removing a directory watch takes several milliseconds, so a short session never starts one. The delay is
-    /// tolerable because LMDB overwrites the pages of a commit no earlier than the third commit after it.
+    /// Removing a directory watch takes several milliseconds, so a store that is open only briefly should not create
+    /// one, and the watch starts only at the fourth call. The delay is tolerable because LMDB overwrites the pages of a
+    /// commit no earlier than the third commit after it.
     mutating func isCopying() -> Bool {
         if events == nil {
             checkpoints += 1
@@ -57,7 +61,8 @@ struct CopyWatch {
         }
         readEvents(ignoringJournal: false)
         let now = System.monotonicNanoseconds
-        // The pin makes the data file grow, so it lasts only while a program reads that file.
+        // A pinned commit keeps LMDB from reusing pages and makes the data file grow, so keep the pin only while
+        // another program has that file open.
         guard readers.foreign > 0, now < deadline else {
             pin = nil
             return now < gapEnd
@@ -101,7 +106,8 @@ private struct FileReaders {
 
     static func isJournal(_ name: String) -> Bool { name.hasPrefix("journal.") }
 
-    /// Counts an event, and returns whether it indicates a copy that may continue with another file.
+    /// Updates the counts for one open or close event, and returns whether the event indicates a copy that may continue
+    /// with another file.
     mutating func take(_ event: DirectoryEvents.Event, isCopying: Bool) -> Bool {
         defer { last = (last.1, event) }
         switch event {

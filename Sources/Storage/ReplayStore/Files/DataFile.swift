@@ -7,9 +7,9 @@ package enum DataFile {
     package static let name = "data.mdb"
     /// The file beside the data file that reserves disk space for acknowledgements.
     package static let reserveName = "reserve"
-    /// The socket on which a service takes commands.
+    /// The name of the control socket, on which the process that has the store open accepts commands.
     package static let socketName = "control.sock"
-    /// The file that a compaction in place writes, before it replaces the data file.
+    /// The name of the temporary file that an in-place compaction writes, and that then replaces the data file.
     package static let compactName = "data.mdb.compact"
 
     /// Reads both meta pages, and refuses a file that could crash LMDB.
@@ -17,7 +17,7 @@ package enum DataFile {
     /// LMDB maps the file and trusts its meta pages. If the file is shorter than they say, the first access to a
     /// missing page ends the process with SIGBUS.
     ///
-    /// - Returns: The file, to be read page by page.
+    /// - Returns: A reader for the file's pages.
     /// - Throws: `notFound` if the file is missing or its creation was interrupted; `damaged` if a meta page is invalid
     ///   or the file is too short.
     @discardableResult
@@ -75,8 +75,8 @@ package enum DataFile {
     /// This is true if the LOCK file does not say that the directory had a complete store, and the file has only zeros
     /// and at most LMDB's two meta pages, neither of them with a commit.
     ///
-    /// LMDB writes both meta pages in one call, and a crash can leave a part of them. They are synced before anything
-    /// is written behind them. Space that is reserved ahead of the first commit reads as zeros.
+    /// LMDB writes both meta pages in one system call, so a crash can leave them partly written. They are synced before
+    /// any later page is written. Space that is preallocated before the first commit reads as zeros.
     package static func isUnmade(_ file: File) throws(HoldfastError) -> Bool {
         let isVacant = try system { () throws(SystemError) in
             let (size, piece) = (try file.size(), Int64(1 << 20))
@@ -132,7 +132,8 @@ package enum DataFile {
         }
     }
 
-    /// Runs the same check on one commit; the result is valid only if no writer overwrites its pages meanwhile.
+    /// Checks the commit `meta` for structural damage; the result is valid only if no writer overwrites that commit's
+    /// pages meanwhile.
     static func verify(_ file: PageFile, _ meta: Meta, _ depth: PageWalk.Depth) throws(HoldfastError) {
         do throws(PageError) {
             let walk = try PageWalk(file, meta, depth) { name in longTables.contains { name.hasPrefix($0) } }
@@ -149,9 +150,8 @@ package enum DataFile {
     private static let queues = "queue/"
     /// The prefixes of the names of tables that grow with the stored data.
     ///
-    /// In these tables, a search by key does no harm if it misses a row.
-    ///
-    /// When a store is opened, only the last leaf of such a table is read in full. The rows of the others are counted.
+    /// When a store is opened, only the last leaf of such a table is read in full; in its other leaves, the rows are
+    /// only counted. Their keys need no check, because a search that misses a row of these tables does no harm.
     private static let longTables = [queues, "state"]
 
     /// The maximum number of attempts when a writer changes the file during the check.

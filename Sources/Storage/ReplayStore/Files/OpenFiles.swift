@@ -1,12 +1,12 @@
 private import Glibc
 package import Platform
 
-/// The paths and identities that an open data file and its LOCK file had when they were opened.
+/// The paths and file identities (device and inode) that a data file and its LOCK file had when they were opened.
 ///
-/// The data file belongs to a store or to a receiver's store. If the LOCK file is deleted, a second process can create
-/// and lock a new one. Both would then rely on their own in-memory state, so the first must stop writing. This type
-/// detects that situation as long as the files are not put back. If they are, a foreign commit is still detected by its
-/// transaction number and reported as ``foreignWriter``.
+/// The data file belongs to a queue store or to a receiver's store. If the LOCK file is deleted, a second process can
+/// create and lock a new one. Each process would then write according to its own in-memory state, so the first must
+/// stop. This type detects a moved or replaced file unless the original is put back. In that case, a commit by the
+/// other process is still detected by its transaction number and reported as ``foreignWriter``.
 package struct OpenFiles: Sendable {
     /// The absolute path of the data file.
     package let path: String
@@ -58,8 +58,8 @@ package struct OpenFiles: Sendable {
         )
     }
 
-    /// The error when a transaction's number does not follow the last one, because another process has changed the
-    /// file.
+    /// The error to throw when LMDB's transaction number has skipped ahead, which means that another process has
+    /// committed to the data file.
     package var foreignWriter: HoldfastError {
         HoldfastError(
             code: .inUse,
@@ -77,14 +77,15 @@ package struct OpenFiles: Sendable {
 /// itself is renamed. Renaming an ancestor does not change it, so the paths are looked up again after 10 ms regardless.
 struct OpenFilesWatch {
     private let directory: File?
-    /// The directory's ctime when both files were last found.
+    /// The directory's ctime when both files were last found at their paths; nil if it was then too recent to rely on.
     private var changed: Int64?
     /// The directory's ctime at the last check.
     private var seen: Int64?
     private var foundNanoseconds: UInt64 = 0
 
     private static let searchNanoseconds: UInt64 = 10_000_000
-    /// How old a ctime must be before an equal value proves that nothing has changed since.
+    /// The age, in nanoseconds, that a ctime must have before an equal value at a later check proves that the directory
+    /// has not changed.
     ///
     /// Two changes within one tick of the kernel's clock, which is at most 10 ms, get the same timestamp.
     private static let tickNanoseconds: Int64 = 20_000_000
@@ -93,7 +94,8 @@ struct OpenFilesWatch {
         directory = try? File(files.directory, O_RDONLY | O_DIRECTORY)
     }
 
-    /// Whether the directory is unchanged since the last lookup, so that no new one is needed.
+    /// Returns whether the lookup of both paths can be skipped, because the last one was under 10 ms ago and the
+    /// directory's ctime has not changed since.
     mutating func isUnchanged() -> Bool {
         seen = try? directory?.changed()
         guard let seen, seen == changed else { return false }

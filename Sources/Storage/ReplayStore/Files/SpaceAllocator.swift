@@ -15,9 +15,9 @@ internal import Platform
 ///
 /// The ``StoreCore`` owns this object.
 final class SpaceAllocator {
-    /// The disk space that is available for a transaction.
+    /// The outcome of an attempt to reserve disk space for a transaction.
     enum Room {
-        /// The space is reserved.
+        /// Enough disk space for the transaction has been preallocated.
         case reserved
         /// The disk is full, but the free pages in the file may be enough; only the commit can show this.
         ///
@@ -39,7 +39,7 @@ final class SpaceAllocator {
     private let sizeAtOpening: Int64
     /// The offset up to which the file has disk space allocated.
     private var reservedEnd: Int64 = 0
-    /// Whether the last transaction may have freed pages, which the next one cannot use yet.
+    /// Whether the last transaction may have freed pages, which LMDB does not let the very next transaction reuse.
     var mayHaveFreed = true
     /// Whether a background checkpoint is writing to the data file.
     ///
@@ -81,7 +81,7 @@ final class SpaceAllocator {
         return (Int64(information.lastPage) + 1) * Int64(pageSize)
     }
 
-    /// The size that the reserve should have.
+    /// Returns the target size of the reserve in bytes, for a data file whose pages occupy `used` bytes.
     ///
     /// It must have room for the list of free pages that LMDB writes when all of a queue is removed at once: eight
     /// bytes for each page.
@@ -91,7 +91,8 @@ final class SpaceAllocator {
 
     /// Reserves space for `appends`, and for `controls` that store large values, in addition to the reserve.
     ///
-    /// `pending`: The bytes of changes that the next checkpoint also writes to the data file.
+    /// `pending`: The size in bytes of earlier changes that are not checkpointed yet, and so also need space in the
+    /// data file.
     func makeRoom(for appends: [AppendCall], _ controls: [GroupCommit.Control], pending: Int) -> Room {
         let used = used
         let wanted = bytesMax(appends, controls) + Self.diskBytes(ofPending: pending)
@@ -105,7 +106,8 @@ final class SpaceAllocator {
         if let full = beyondLimits(used + wanted + reserveWanted, wanted) { return .none(full) }
         if reserve < reserveWanted, !takeReserve(reserveWanted), reserve < reserveWanted / 2 {
             guard !isInUse else { return .tight }
-            // On a full disk the reserve was converted into preallocated space in the data file, so release that first.
+            // The reserve may have been spent on preallocating the data file when the disk was full. Release the
+            // preallocated space, so that the reserve can be refilled.
             _ = giveBackAhead(used)
             guard takeReserve(reserveWanted) || takeReserve(reserveWanted / 2) else {
                 return .none(full("the remaining space is reserved for acknowledgements"))
@@ -121,7 +123,8 @@ final class SpaceAllocator {
         return .tight
     }
 
-    /// The disk space that pending changes need: their pages are at least half full.
+    /// Estimates the disk space for `bytes` of uncheckpointed changes: twice their size, as pages are at least half
+    /// full.
     private static func diskBytes(ofPending bytes: Int) -> Int64 { 2 * Int64(bytes) }
 
     /// Reserves space for a transaction that only removes data, using the acknowledgement reserve if the disk is full.
@@ -166,12 +169,14 @@ final class SpaceAllocator {
     /// Releases the data file's preallocated space, and keeps the reserve.
     func close() {
         let hasLeft = place.hasLeft
-        // Another process may be using the space.
+        // If the LOCK file was removed or replaced, another process may be writing to the preallocated space, so do not
+        // truncate the file.
         guard hasLeft || !place.lockHasLeft else { return }
         let used = used
         let wanted = reserveWanted(used)
         guard giveBackAhead(used), !hasLeft else { return }
-        // A compacted store needs a smaller reserve.
+        // The target size of the reserve depends on the size of the data file, so it can have shrunk after a
+        // compaction.
         if reserve > wanted { trimReserve(to: wanted) }
         if reserve < wanted { _ = takeReserve(wanted) || takeReserve(wanted / 2) }
     }
@@ -218,7 +223,7 @@ final class SpaceAllocator {
                     try held.truncate(to: reserve)
                     return false
                 }
-                // Without fallocate, only bytes that were written have disk space.
+                // The file system has no fallocate, so write zeros to make it allocate the disk space.
                 try held.truncate(to: 0)
                 let zeros = [UInt8](repeating: 0, count: 64 << 10)
                 for _ in 0...(bytes / Int64(zeros.count)) { try held.write(zeros) }
@@ -241,7 +246,7 @@ final class SpaceAllocator {
         reserve = bytes
     }
 
-    /// The bytes of the pages that are free inside the file.
+    /// Returns the total size in bytes of the pages on LMDB's free list; 0 if the list cannot be read.
     private func freeInside() -> Int64 {
         guard let transaction = try? environment.beginRead(), let pages = try? transaction.freePages() else { return 0 }
         return Int64(pages) * Int64(pageSize)
@@ -259,7 +264,7 @@ final class SpaceAllocator {
         )
     }
 
-    /// The error for the process's limit on the size of files.
+    /// Returns the `full` error for a data file that would exceed the process's file size limit (`ulimit -f`).
     private func fileSize(_ state: ErrorText, _ otherwise: String? = nil) -> HoldfastError {
         .full(
             nil,
@@ -269,12 +274,14 @@ final class SpaceAllocator {
         )
     }
 
-    /// The error if the data file would exceed the limit on the size of files, or the address space; otherwise nil.
+    /// Returns a `full` error if a data file of `needed` bytes would exceed the file size limit or the memory map;
+    /// otherwise nil.
     private func beyondLimits(_ needed: Int64, _ wanted: Int64) -> HoldfastError? {
         if needed > System.fileSizeMax {
             return fileSize("\(ErrorText.nothingQueued).", " or deliver the queued writes and compact the store.")
         }
-        // Count a quarter of the free pages: some cannot be used yet, and large blocks need consecutive pages.
+        // A transaction that does not fit at the end of the map may still fit in free pages. Count only a quarter of
+        // them: some cannot be reused yet, and large blocks need consecutive pages.
         guard needed > Int64(environment.mapSizeBytes), freeInside() / 4 < needed - used else { return nil }
         return .full(
             nil,
@@ -293,7 +300,8 @@ final class SpaceAllocator {
         // Small values share pages, which are at least half full. A large value has pages of its own.
         for control in controls { bytes += control.puts.reduce(0) { $0 + $1 + $1 / 64 + min($1, 2 * pageSize) } }
         for call in appends { bytes += call.diskBytesMax(pageSize: pageSize) }
-        // Each commit copies the pages of the trees above its changes, and a running checkpoint is another commit.
+        // Add 64 pages for the B-tree pages that a commit copies on the paths to its changes, and 64 more if a
+        // background checkpoint is committing too.
         return Int64(bytes + (isInUse ? 128 : 64) * pageSize)
     }
 }

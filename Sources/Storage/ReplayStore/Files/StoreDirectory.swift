@@ -10,7 +10,8 @@ package final class StoreDirectory: Sendable {
     private let identity: FileIdentity
     /// A descriptor for the directory, which keeps its inode number from being reused.
     private let directory: File
-    // Both are released in `deinit`, the environment first: the lock must outlive every write.
+    // `deinit` closes the LMDB environment before it releases the file locks, because the locks must outlive every
+    // write.
     private let held: Lock<Held>
 
     private struct Held: Sendable {
@@ -33,7 +34,8 @@ package final class StoreDirectory: Sendable {
     deinit {
         held.withLock { held in
             held.environment = nil
-            // Do this before closing the file: the system can reuse the inode number of a deleted file at once.
+            // Unregister the data file before closing it, because the system can reuse the inode number of a deleted
+            // file at once.
             if let data = held.data?.identity { _ = Self.open.withLock { $0.remove(data) } }
             held.data = nil
             held.lock = nil
@@ -113,22 +115,23 @@ package final class StoreDirectory: Sendable {
 
     /// Whether the directory ever had a complete store.
     package var hadStore: Bool { held.withLock { $0.lock?.hadStore ?? false } }
-    /// Whether the last process closed the store; also true if this is unknown.
+    /// Whether the last process that wrote to the store closed it cleanly; also true if the LOCK file does not say.
     package var wasClosed: Bool { held.withLock { $0.lock?.wasClosed ?? false } }
-    /// Whether the LOCK file says that the last process closed the store.
+    /// Whether the LOCK file explicitly records that the last process closed the store cleanly.
     var saysClosed: Bool { held.withLock { $0.lock?.saysClosed ?? false } }
 
     /// Whether this process created the directory's LOCK file.
     package var isLockNew: Bool { held.withLock { $0.lock?.isNew ?? false } }
 
-    /// Locks the data file as well, since it can have other names in other directories.
+    /// Locks the data file itself, because the directory's lock does not exclude a writer that reaches the file through
+    /// a link in another directory.
     ///
     /// The lock is released with this object. A missing data file is created.
     ///
     /// - Throws: `inUse` if another process has the file open, `alreadyOpen` if this process has it open, and
     ///   `invalidConfiguration` for a symbolic link.
     package func take(_ data: String) throws(HoldfastError) {
-        // A process that waited for the store already has this lock.
+        // If this process waited for the store through `StoreReservation`, it already holds the data file's lock.
         if let own = held.withLock({ $0.data?.identity }), !FileSystem.hasLeft(data, own) { return }
         let attempt: FileLock.Attempt
         do throws(SystemError) {
@@ -221,7 +224,8 @@ package final class StoreDirectory: Sendable {
         do throws(SystemError) {
             try lock.allocate(from: 0, to: lockFileBytes)
         } catch {
-            // A copied file can be shorter, but it has the whole table.
+            // Tolerate a failed allocation if the file system has no fallocate, or if the file, such as one that was
+            // copied here, already has disk space for the whole reader table.
             let hasTable = try lock.allocatedBytes() >= readerTableBytes
             guard error.number == EOPNOTSUPP || hasTable else { throw error }
         }
@@ -249,10 +253,10 @@ package final class StoreDirectory: Sendable {
     /// The size of LMDB's lock file in bytes, which is more than its reader table needs.
     private static let lockFileBytes: Int64 = 64 << 10
 
-    /// Releases the environment, which closes when the last read has ended.
+    /// Drops this object's reference to the LMDB environment, which closes once no running read uses it.
     func closeEnvironment() { held.withLock { $0.environment = nil } }
 
-    /// Removes the files of a journal that the data file does not refer to.
+    /// Deletes the journal files in the directory; call it only if the data file does not depend on them.
     package func removeJournal() throws(HoldfastError) {
         do throws(JournalError) {
             try Journal.removeFiles(in: path)
@@ -262,7 +266,7 @@ package final class StoreDirectory: Sendable {
         }
     }
 
-    /// Removes the files of a compaction that was killed before its last step.
+    /// Removes the temporary files of a compaction that was killed before it replaced the data file.
     package func removeLeftovers() throws(HoldfastError) {
         for name in [DataFile.compactName, DataFile.compactName + "-lock"] where FileSystem.exists(path + "/" + name) {
             try system { () throws(SystemError) in try FileSystem.remove(path + "/" + name) }

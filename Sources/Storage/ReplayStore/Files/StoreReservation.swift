@@ -33,6 +33,7 @@ package enum StoreReservation {
         return true
     }
 
-    /// Takes over the locks that ``make(_:_:)`` has kept for the directory with this identity.
+    /// Removes and returns the locks that ``make(_:_:)`` acquired for the directory with this identity; nil if there
+    /// are none.
     static func take(_ identity: FileIdentity) -> Locks? { kept.withLock { $0.removeValue(forKey: identity) } }
 }

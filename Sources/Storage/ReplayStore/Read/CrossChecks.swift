@@ -8,7 +8,8 @@ package import ReplayFormat
 extension StoreView {
     /// Throws if the store has regions that differ from the controller's configuration.
     ///
-    /// Both change in one transaction. If the configuration itself is damaged, another check reports it.
+    /// The regions' rows and the configuration always change in the same transaction, so a difference means damage. If
+    /// the configuration cannot be read, this check passes and another one reports it.
     package func verifyRegions(_ regions: [RegionID]) throws(HoldfastError) {
         guard let wanted = configuredRegions else { return }
         let (named, found) = (Set(wanted), Set(regions))
@@ -20,14 +21,16 @@ extension StoreView {
         )
     }
 
-    /// Throws if the controller's configuration has this region, so that its row must be missing.
+    /// Throws `damaged` if a region for which no row was found is in the controller's configuration, and so should have
+    /// one.
     func verifyUnknown(_ region: RegionID) throws(HoldfastError) {
         if configuredRegions?.contains(region) == true { throw Self.missing(region) }
     }
 
     /// Throws if the dead-letter count in the region's row differs from the number of rows in its table.
     ///
-    /// The check is skipped if the view may not know all tables.
+    /// The check is skipped if the view may lack some tables (see `knowsTables`), where a missing table would look
+    /// empty.
     package func verifyDeadLetters(_ region: RegionID, _ row: RegionRow) throws(HoldfastError) {
         guard knowsTables else { return }
         let count = try count(.dead(row.number))
@@ -38,9 +41,10 @@ extension StoreView {
         )
     }
 
-    /// Throws if the history has a gap, or does not end with the last event that the controller's rows name.
+    /// Throws if the event history has a gap, or if its last event does not match the controller's event counter.
     ///
-    /// An empty history is accepted: its capacity can be 0, or a recovery did not keep it.
+    /// An empty history is accepted, because the configured capacity can be 0, and a recovery may have discarded the
+    /// events.
     package func verifyHistory() throws(HoldfastError) {
         guard let next = try nextEvent() else { return }
         var last: UInt64?

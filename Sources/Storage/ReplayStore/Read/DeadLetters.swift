@@ -11,19 +11,19 @@ public struct DeadLetter: Sendable, Hashable {
         case key
     }
 
-    /// The region that has not received it.
+    /// The region that has not received the write.
     public var region: RegionID
-    /// The position that it had in the queue.
+    /// The position that the write had in the queue.
     public var position: UInt64
     /// The reason why the write became a dead letter.
     public var cause: Cause
     /// The number of delivery attempts; 0 if the write was set aside only because of its key.
     public var attempts: UInt32
-    /// The receiver's last reason for refusing it.
+    /// The reason that the receiver gave when it last rejected the write.
     public var reason: String
-    /// When it was set aside, on the controller's clock.
+    /// When the write became a dead letter, on the controller's clock.
     public var parkedAt: Timestamp
-    /// When it was appended.
+    /// When the write was appended to the queue.
     public var enqueuedAt: Timestamp
     /// The write itself.
     public var write: OutstandingWrite
@@ -41,7 +41,7 @@ public struct DeadLetter: Sendable, Hashable {
 }
 
 extension StoreView {
-    /// A region's dead letters from a position on, in order, until `body` returns false.
+    /// Calls `body` with each of a region's dead letters from `position` on, in order, until it returns false.
     package func deadLetters(
         of region: RegionID,
         from position: UInt64 = 0,
@@ -87,7 +87,7 @@ extension DeadLetterSelection {
     /// The maximum number of positions in one command; a larger selection is split across several.
     private static let positionsMax = 16_384
 
-    /// Selections with few positions each, which together select the same letters, in order.
+    /// This selection split, in ascending order of position, into selections that each fit in one command.
     package var parts: [Self] {
         guard case .positions(let positions) = self, positions.count > Self.positionsMax else { return [self] }
         let sorted = positions.sorted()

@@ -5,7 +5,7 @@ package import ReplayFormat
 public struct DropEstimate: Sendable, Hashable {
     /// How many entries would leave the head of the queue.
     public var entries: UInt64
-    /// The positions of the first and the last of them; nil if none would leave.
+    /// The range of positions of the entries that would be dropped; nil if there are none.
     public var positions: ClosedRange<UInt64>?
 
     /// The estimate for a queue from which nothing would be dropped.
@@ -18,7 +18,7 @@ public struct DropEstimate: Sendable, Hashable {
     }
 }
 
-/// Divides a total limit among the regions.
+/// Divides a limit on all queues together, in entries or bytes, into a share for each region.
 ///
 /// Each region with an explicit share has that share reserved. Half of the remainder is reserved in equal parts for the
 /// other regions, and the other half is a common pool that is used on a first-come, first-served basis.
@@ -40,9 +40,10 @@ struct TotalShares {
         for region in limits.keys where shares[region] == nil { shares[region] = equal }
     }
 
-    /// How much a region may use, without what the others hold or can still claim.
+    /// Returns how much of the total limit `region` may use: what remains after each other region's usage or reserved
+    /// share, whichever is greater, but at least its own share.
     ///
-    /// `uses`: How much each region holds.
+    /// `uses`: The current usage of each region, in the unit of the limit.
     func allowed(_ region: RegionID, _ uses: [RegionID: UInt64]) -> UInt64 {
         var claimed: UInt64 = 0
         for (other, share) in shares where other != region { claimed &+= max(uses[other] ?? 0, share) }
@@ -51,9 +52,9 @@ struct TotalShares {
 }
 
 extension QueueLimits {
-    /// The share, in per cent, of a region whose limits set none.
+    /// Returns the percentage of the total limit that is reserved for each region without an explicit `sharePercent`.
     ///
-    /// `all`: The limits of every region, including that one.
+    /// `all`: The limits of every region, with or without an explicit share.
     package static func unsetSharePercent(_ all: [QueueLimits]) -> Double {
         let set = all.compactMap(\.sharePercent)
         let left = 100 - min(100, set.reduce(0) { $0 + Int($1) })
@@ -74,10 +75,13 @@ extension QueueLimits {
 }
 
 extension StoreTransaction.Excess {
-    /// What is over the limits before anything is appended, without the limit on age.
+    /// Computes how far a region's queue must shrink to meet its entry and byte limits and its share of the total
+    /// limits.
+    ///
+    /// The age limit is ignored, and no room is made for new entries.
     ///
     /// `rows`: Every region's row.
-    /// `bytes`: The bytes of a queue that count against its limits.
+    /// `bytes`: Returns the size in bytes that counts against the limits for a queue's row.
     init(of region: RegionID, in rows: [RegionID: RegionRow], total: TotalLimits, bytes: (RegionRow) -> UInt64) {
         let limits = rows.mapValues(\.limits)
         func keep(_ most: UInt64?, _ total: UInt64?, _ value: (RegionRow) -> UInt64) -> UInt64? {
@@ -91,12 +95,11 @@ extension StoreTransaction.Excess {
 }
 
 extension StoreView {
-    /// The entries that an append to each region would drop, if it came next; regions that would drop nothing are left
-    /// out.
+    /// Estimates which entries the next append to each region would drop; regions that would drop nothing are left out.
     ///
     /// `limits`: The limits to assume for some regions; the others keep theirs.
     /// `total`: The limits on all queues together.
-    /// `clock`: Knows which times do not count as age.
+    /// `clock`: The store's clock, which records the jumps in time that do not count towards an entry's age.
     package func dropEstimates(
         _ limits: [RegionID: QueueLimits],
         total: TotalLimits,
@@ -120,14 +123,15 @@ extension StoreView {
         return estimates
     }
 
-    /// The entries that must leave the head of a queue until it is within `excess`.
+    /// Returns the entries that must be dropped from the head of a queue to meet the limits in `excess`.
     private func estimate(
         _ excess: StoreTransaction.Excess,
         _ region: RegionID,
         _ row: RegionRow,
         _ decode: (VerifiedBlock) throws(FormatError) -> [QueueEntry]
     ) throws(HoldfastError) -> DropEstimate {
-        // Each limit needs the head at some position, and the furthest position satisfies all of them.
+        // Each limit requires the head to advance to some position. The greatest of these positions satisfies all
+        // limits.
         var head = row.headPosition
         let runs =
             row.hasGaps

@@ -5,10 +5,10 @@ package import ReplayFormat
 package enum JournalRecords {
     /// Replays the journal into a new memtable, and returns it with the number of the last record.
     ///
-    /// `besideWriter` says whether another process may be writing the journal. A large transaction bypasses the
-    /// journal, so if that writer has committed one since `note` was read, the later records depend on a commit that
-    /// this reader does not see. Replay stops at that gap in the transaction numbers, which keeps the snapshot
-    /// consistent.
+    /// `note` is the data file's record of its journal. `besideWriter` says whether another process may be writing the
+    /// journal. A large transaction bypasses the journal, so if that process has committed one since `note` was read,
+    /// the later records depend on a commit that this reader does not see. Replay stops at that gap in the transaction
+    /// numbers, which keeps the snapshot consistent.
     ///
     /// - Throws: `damaged` if a record is damaged, a file is missing, or the data file is older than the journal.
     static func memtable(
@@ -59,8 +59,8 @@ package enum JournalRecords {
 
     /// Reads the changes of all undamaged records, for the recovery of a store.
     ///
-    /// `note`: The data file's row about its journal; nil if the row is lost.
-    /// `commit`: The number of the data file's last commit. It determines which records are needed, if the row is lost.
+    /// `note`: The data file's record of its journal's ID and last checkpointed record; nil if that row is lost.
+    /// `commit`: The number of the data file's last commit, which determines the records to read if `note` is nil.
     ///
     /// - Returns: The changes, in order, and a description of each part that could not be read.
     package static func salvage(

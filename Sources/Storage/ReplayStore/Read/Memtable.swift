@@ -8,13 +8,13 @@ internal import ReplayFormat
 /// file's row with the same key; ``RowSource`` does the merging. A checkpoint flushes the whole memtable. A block that
 /// is appended and acknowledged between two checkpoints never reaches the data file.
 ///
-/// The invariant is that a memtable belongs to one commit of the data file, and that the two together are the state of
-/// the store after one transaction.
+/// A memtable is valid only on top of one particular commit of the data file. Together they are the state of the store
+/// after some complete transaction.
 ///
 /// This is a copy-on-write value, so a reader or a background checkpoint takes an immutable snapshot simply by copying
 /// it. A later change duplicates only a small part of one table.
 struct Memtable: Sendable {
-    /// The changes of one table.
+    /// The changes to one table since the last checkpoint.
     struct Changes: Sendable {
         /// Whether all pairs that the data file has in this table were deleted.
         fileprivate(set) var isCleared = false
@@ -22,28 +22,33 @@ struct Memtable: Sendable {
         fileprivate(set) var front: [[UInt8]] = []
         /// Inserted and updated pairs, and tombstones for deleted pairs of the data file.
         fileprivate(set) var rows = SortedRows()
-        /// Pairs that were appended at the end.
+        /// The pairs that were appended at the end of the table, such as new blocks of a queue.
         ///
-        /// They stay at the end even if the data file has a damaged key that is greater.
+        /// A scan returns them after all other pairs, even if the data file has a damaged key that is greater.
         fileprivate(set) var added = SortedRows()
         /// Whether `rows` shadows a pair of the data file.
         fileprivate var hasReplaced = false
 
         fileprivate var size: Int { rows.size + added.size + 64 * front.count }
 
-        /// Returns the value or tombstone for `key`; nil if the memtable has neither and the data file decides.
+        /// Returns the value or tombstone for `key`; nil if the memtable has neither, so that the data file must be
+        /// read.
         func pair(_ key: [UInt8]) -> SortedRows.Pair? {
             if let pair = rows[key] ?? added[key] { return pair }
             return isCleared || isAtFront(key) ? SortedRows.Pair(key: key, value: nil) : nil
         }
 
-        /// Whether the pair in the data file is one of those that were deleted at the front.
+        /// Whether `key` is one of the keys that were deleted from the front of the data file's table.
         func isAtFront(_ key: [UInt8]) -> Bool {
             let index = front.partitionPoint { !$0.precedes(key) }
             return index < front.count && front[index] == key
         }
 
-        /// Puts a pair; a part of a split block stays among the appended pairs, because a scan returns those last.
+        /// Stores a pair in `added` if it replaces an appended pair or is a new pair that sorts after the first one,
+        /// and otherwise in `rows`.
+        ///
+        /// A scan returns `added` last, so the pieces of an appended block that was split must stay there to remain in
+        /// order.
         fileprivate mutating func put(_ pair: SortedRows.Pair) {
             guard let first = added.first, pair.isNew ? first.key.precedes(pair.key) : added[pair.key] != nil else {
                 return set(pair)
@@ -64,9 +69,9 @@ struct Memtable: Sendable {
 
     /// The changed tables, which are so few that a linear search is faster than hashing.
     private(set) var tables: [(table: Table, changes: Changes)] = []
-    /// The number of the last transaction in these changes; nil if there is none.
+    /// The number of the last transaction whose changes the memtable contains; nil if there is none.
     var transaction: UInt64?
-    /// Whether journal replay found a torn record after these changes.
+    /// Whether the journal from which this memtable was replayed ended in a partly written record.
     var isUnfinished = false
 
     init() {}
@@ -79,14 +84,14 @@ struct Memtable: Sendable {
 
     private func index(of table: Table) -> Int? { tables.indices.first { tables[$0].table == table } }
 
-    /// The index of a table, which is added if it has no changes yet.
+    /// Returns the index of `table` in `tables`, first adding an empty set of changes for it if necessary.
     private mutating func add(_ table: Table) -> Int {
         if let index = index(of: table) { return index }
         tables.append((table, Changes()))
         return tables.count - 1
     }
 
-    /// Applies a change.
+    /// Applies one row change, such as a put or a delete from a journal record, to the memtable.
     mutating func apply(_ change: RowChange) {
         let (key, table) = (change.key, change.table)
         switch change.kind {
@@ -103,20 +108,21 @@ struct Memtable: Sendable {
     /// The approximate size of the changes in memory, in bytes.
     var size: Int { tables.indices.reduce(0) { $0 + tables[$1].changes.size } }
 
-    /// Puts a pair.
+    /// Inserts or replaces the value of `key` in `table`.
     ///
     /// `isNew`: Whether the data file has no pair with this key.
     mutating func put(_ value: [UInt8], key: [UInt8], in table: Table, isNew: Bool = false) {
         tables[add(table)].changes.put(SortedRows.Pair(key: key, value: value, isNew: isNew))
     }
 
-    /// Replaces the value of a pair that was put before; false if there is none.
+    /// Replaces the value of a key that was put since the last checkpoint; returns false if the memtable has no such
+    /// value.
     mutating func replace(_ value: [UInt8], key: [UInt8], in table: Table) -> Bool {
         guard let index = index(of: table) else { return false }
         return tables[index].changes.rows.replace(value, of: key)
     }
 
-    /// Appends a pair after all others.
+    /// Adds a new pair at the end of `table`, so that scans return it after the pairs of the data file.
     mutating func append(_ value: [UInt8], key: [UInt8], to table: Table) {
         tables[add(table)].changes.added.set(SortedRows.Pair(key: key, value: value, isNew: true))
     }
@@ -131,13 +137,15 @@ struct Memtable: Sendable {
 
     /// Deletes the first pair of a table.
     ///
-    /// Such deletions are recorded as a prefix instead of as tombstones, so that a scan can skip all of them at once.
+    /// Such deletions are recorded in the list `front` instead of as tombstones, so that a scan can skip all of them at
+    /// once.
     mutating func deleteFirst(_ key: [UInt8], in table: Table) {
         guard deletesByPlace(key, in: table) else { return delete(key, in: table) }
         tables[add(table)].changes.front.append(key)
     }
 
-    /// Whether ``deleteFirst(_:in:)`` deletes the first pair of the data file, and not a later change with its key.
+    /// Whether ``deleteFirst(_:in:)`` would record the deletion in `front`, which removes the data file's first pair by
+    /// its position; otherwise it deletes by key.
     func deletesByPlace(_ key: [UInt8], in table: Table) -> Bool {
         guard let changes = self[table] else { return true }
         return !changes.isCleared && !changes.hasReplaced && changes.rows[key] == nil && changes.added[key] == nil
@@ -166,14 +174,14 @@ struct SortedRows: Sendable {
         fileprivate var size: Int { 96 + key.count + (value?.count ?? 0) }
     }
 
-    /// The index of a pair, or the end index.
+    /// The location of a pair, as a chunk and an index within it, or the location after the last pair.
     struct Place: Sendable {
         fileprivate var piece: Int
         fileprivate var index: Int
     }
 
     private static let pieceMax = 32
-    /// The pairs in pieces, none of which is empty.
+    /// The pairs in key order, divided into chunks, none of which is empty.
     private var pieces: [[Pair]] = []
     /// The approximate size of all pairs in memory, in bytes.
     private(set) var size = 0
@@ -192,23 +200,23 @@ struct SortedRows: Sendable {
         return pair
     }
 
-    /// The place of the first pair whose key is `key` or greater.
+    /// Returns the location of the first pair whose key is `key` or greater.
     func place(from key: [UInt8]) -> Place {
-        // Search by index, since a pair that is passed to the closure is copied.
+        // Search over the indices instead of the elements, because passing a pair to the closure would copy it.
         let piece = pieces.indices.partitionPoint { !pieces[$0][pieces[$0].count - 1].key.precedes(key) }
         guard piece < pieces.count else { return Place(piece: piece, index: 0) }
-        // The last pair of this piece does not come before the key, so only the others are compared.
+        // The last pair of this chunk is known to be at or after `key`, so search only the pairs before it.
         let others = 0..<(pieces[piece].count - 1)
         return Place(piece: piece, index: others.partitionPoint { !pieces[piece][$0].key.precedes(key) })
     }
 
-    /// The place after `place`.
+    /// Returns the location of the pair that follows the one at `place`.
     func next(_ place: Place) -> Place {
         place.index + 1 < pieces[place.piece].count
             ? Place(piece: place.piece, index: place.index + 1) : Place(piece: place.piece + 1, index: 0)
     }
 
-    /// The last pair that has a value and whose key is `key` or less.
+    /// Returns the last pair, other than a tombstone, whose key is `key` or less.
     func last(upTo key: [UInt8]) -> Pair? {
         var place = place(from: key)
         if let pair = self[place], pair.key == key, pair.value != nil { return pair }
@@ -224,7 +232,7 @@ struct SortedRows: Sendable {
         return nil
     }
 
-    /// Replaces the value of a pair that has one; false if there is none.
+    /// Replaces the value of `key`; returns false and changes nothing if the key is absent or has a tombstone.
     mutating func replace(_ value: [UInt8], of key: [UInt8]) -> Bool {
         let place = place(from: key)
         guard place.piece < pieces.count, pieces[place.piece][place.index].key == key,
@@ -238,7 +246,8 @@ struct SortedRows: Sendable {
     mutating func set(_ pair: Pair) {
         let last = pieces.count - 1
         guard last >= 0, !pieces[last][pieces[last].count - 1].key.precedes(pair.key) else {
-            // The blocks of a queue are added in order, so this is the usual case.
+            // The key is greater than all others, so append the pair. This is the usual case, because the blocks of a
+            // queue are added in order.
             size += pair.size
             if last >= 0, pieces[last].count < Self.pieceMax {
                 pieces[last].append(pair)
@@ -271,7 +280,7 @@ struct SortedRows: Sendable {
         return true
     }
 
-    /// Removes neighbouring pairs, all of which must exist.
+    /// Removes the pairs with these keys, which must all exist and be consecutive in the map.
     mutating func remove(_ keys: [[UInt8]]) {
         var left = keys[...]
         guard let first = left.first else { return }
@@ -292,7 +301,8 @@ struct SortedRows: Sendable {
         }
     }
 
-    /// Removes the pair of a key, if the data file does not have it.
+    /// Removes the pair for `key` if the data file has no such key, so that no tombstone is needed; returns whether it
+    /// did.
     mutating func removeNew(_ key: [UInt8]) -> Bool { self[key]?.isNew == true && remove(key) }
 }
 

@@ -4,7 +4,7 @@ package import Zstd
 
 /// A source of rows and blocks from one consistent state of a store: a read snapshot or a write transaction.
 package protocol RowReader: ~Copyable {
-    /// The identity of the store, which its blocks carry.
+    /// The store's ID, against which each block is verified.
     var storeID: StoreID { get }
 
     /// Calls `body` with each pair from `start` on, in the order of the keys, until it returns false.
@@ -24,7 +24,7 @@ extension RowReader where Self: ~Copyable {
         try scan(table, from: [], body)
     }
 
-    /// The verified fields of some rows of a small table, by key.
+    /// Returns the fields of each row of a small table whose key `isWanted` accepts, after verifying its checksum.
     package func rows(
         of table: Table,
         where isWanted: ([UInt8]) -> Bool = { _ in true }
@@ -37,9 +37,11 @@ extension RowReader where Self: ~Copyable {
         return rows
     }
 
-    /// The verified fields of the failover machine's rows in the table `controller`, by key.
+    /// Returns the rows of the table `controller` that hold the failover state machine, by key, with their checksums
+    /// verified.
     ///
-    /// The replay settings of the regions are not among them, since damage there affects only one region.
+    /// The regions' replay settings are in the same table but are left out, so that damage to one of them affects only
+    /// its own region.
     package func machineRows() throws(HoldfastError) -> [[UInt8]: [UInt8]] {
         try rows(of: .controller, where: Key.isMachine)
     }
@@ -60,7 +62,7 @@ extension RowReader where Self: ~Copyable {
     }
 }
 
-/// A block of a queue that is not verified yet.
+/// A block of queue entries as read from the store, before its checksum has been verified.
 package struct StoredBlock: ~Escapable {
     package let key: [UInt8]
     package let bytes: Span<UInt8>
@@ -75,7 +77,7 @@ package struct StoredBlock: ~Escapable {
         self.queue = queue
     }
 
-    /// The bytes that the block takes as stored, including its key.
+    /// The stored size of the block in bytes, including its 8-byte key.
     package var storedBytes: UInt64 { UInt64(bytes.count + 8) }
 
     /// The position of the block's first entry, according to its key.
@@ -85,21 +87,22 @@ package struct StoredBlock: ~Escapable {
         try format("A key of 'queue/\(queue)'") { () throws(FormatError) in try Key.number(from: key.span) }
     }
 
-    /// The block's header, after the checksum and the position were verified.
+    /// Verifies the block's checksum and that its first position matches its key, and returns its header.
     ///
-    /// `anywhere`: Whether the position may differ from the key, since LMDB's keys have no checksum.
+    /// `anywhere`: Whether to skip the comparison with the key, which can be damaged because LMDB's keys have no
+    /// checksum.
     package func header(anywhere: Bool = false) throws(FormatError) -> BlockHeader {
         let position = anywhere ? nil : try Key.number(from: key.span)
         return try BlockHeader(verifying: bytes, store: store, queue: queue, firstPosition: position)
     }
 
-    /// A copy of the block, verified like its header.
+    /// Verifies the block as `header(anywhere:)` does, and returns a copy of it.
     package func verified(anywhere: Bool = false) throws(FormatError) -> VerifiedBlock {
         VerifiedBlock(header: try header(anywhere: anywhere), bytes: bytes.array)
     }
 }
 
-/// A block that was read and verified.
+/// A copy of a block of queue entries whose checksum has been verified.
 package struct VerifiedBlock: Sendable {
     package var header: BlockHeader
     /// The block's bytes.
@@ -118,22 +121,23 @@ package struct VerifiedBlock: Sendable {
         self.bytes = bytes
     }
 
-    /// The bytes that the block takes as stored, including its key.
+    /// The stored size of the block in bytes, including its 8-byte key.
     package var storedBytes: UInt64 { UInt64(bytes.count + 8) }
 
-    /// The entries that are in the queue, with their positions.
+    /// Decodes the block's entries with their positions, leaving out those that the queue skipped as duplicates.
     package func entries(_ codec: FrameCodec) throws(FormatError) -> [QueueEntry] {
         var entries = QueueEntries()
         _ = entries.append(try columns(codec), of: header, from: 0)
         return Array(entries)
     }
 
-    /// The same entries without a copy of each; the one at the block's first position has index 0.
+    /// Decodes the block's entries into one shared buffer instead of copying each; the entry at the block's first
+    /// position has index 0.
     package func columns(_ codec: FrameCodec) throws(FormatError) -> FrameEntries {
         try FrameEntries(reading: header.content(of: bytes.span, codec), of: header)
     }
 
-    /// Every entry of the frame, including the skipped ones.
+    /// Decodes every entry in the block's payload, including those that the queue skipped as duplicates.
     package func frameEntries(_ codec: FrameCodec) throws(FormatError) -> [FrameContent.Entry] {
         let content = try header.content(of: bytes.span, codec)
         let entries = try FrameContent.decode(content.span)
@@ -145,7 +149,7 @@ package struct VerifiedBlock: Sendable {
 }
 
 extension BlockHeader {
-    /// The content of the frame of `block`, whose header this is.
+    /// Returns the payload (the frame) of `block`, decompressed if necessary; `self` must be that block's header.
     package func content(of block: Span<UInt8>, _ codec: FrameCodec) throws(FormatError) -> [UInt8] {
         let frame = block.extracting(size..<(size + frameLength))
         guard isCompressed else { return frame.array }
@@ -154,7 +158,7 @@ extension BlockHeader {
 }
 
 extension FrameCodec {
-    /// The content of a zstd frame, which must hold exactly `count` bytes.
+    /// Decompresses a zstd frame, and throws unless the result has exactly `count` bytes.
     func content(
         of frame: Span<UInt8>,
         count: Int,

@@ -2,9 +2,10 @@ package import Bytes
 package import RegionFailover
 package import ReplayFormat
 
-/// The missing positions of a queue, and whether they are damage.
+/// Classifies the positions for which a queue has no entry as either expected or damage.
 ///
-/// A missing position at or after the head is damage, unless the table `lost` explains it by a recovery or a removal.
+/// A missing position at or after the head is damage, unless the table `lost` records it as a gap that a recovery or a
+/// deliberate removal left.
 package struct QueueGaps: Sendable {
     /// The queue's row; nil if the region or this queue was removed.
     package let row: RegionRow?
@@ -22,20 +23,22 @@ package struct QueueGaps: Sendable {
     /// Whether the table `lost` lists every position of `range` as a gap.
     package func areNoted(_ range: ClosedRange<UInt64>) -> Bool { unnoted(in: range).isEmpty }
 
-    /// The positions of a missing `range` that are damage: at or after the head, and not in the table `lost`.
+    /// Given a `range` of positions without entries, returns the parts that are damage: those at or after the head that
+    /// the table `lost` does not list.
     package func missing(in range: ClosedRange<UInt64>) -> [ClosedRange<UInt64>] {
         guard let row, range.upperBound >= row.headPosition else { return [] }
         return unnoted(in: max(range.lowerBound, row.headPosition)...range.upperBound)
     }
 
-    /// The positions of a missing `range` that have left the queue at its head.
+    /// Given a `range` of positions without entries, returns the parts that are absent because the queue's head has
+    /// moved past them, excluding recorded gaps.
     package func left(in range: ClosedRange<UInt64>) -> [ClosedRange<UInt64>] {
         guard let row else { return [range] }
         guard range.lowerBound < row.headPosition else { return [] }
         return unnoted(in: range.lowerBound...min(range.upperBound, row.headPosition - 1))
     }
 
-    /// The parts of `range` that are in no gap.
+    /// Returns the parts of `range` that the table `lost` does not list as gaps.
     package func unnoted(in range: ClosedRange<UInt64>) -> [ClosedRange<UInt64>] {
         var parts: [ClosedRange<UInt64>] = []
         var next = range.lowerBound
@@ -59,7 +62,8 @@ extension StoreView {
 }
 
 extension RowReader where Self: ~Copyable {
-    /// The gaps of a queue that the table `lost` lists, each with the chain's digest after it.
+    /// Returns the gaps that the table `lost` records for a queue, each with the digest from which the queue's hash
+    /// chain continues after the gap.
     ///
     /// Damaged rows of the table are ignored.
     package func notedGaps(
@@ -77,7 +81,8 @@ extension RowReader where Self: ~Copyable {
         return noted
     }
 
-    /// Calls `body` with each gap that an operator has cut into a queue, from `position` on, until it returns false.
+    /// Calls `body` with each range of positions that was deliberately removed from the middle of a queue, from
+    /// `position` on, until it returns false.
     package func forEachRemoval(
         of region: RegionID,
         queue number: UInt32,
@@ -105,10 +110,9 @@ extension StoreView {
         }
     }
 
-    /// The position of the first block that begins at or after the next position in a queue's row; nil if there is
-    /// none.
+    /// Returns the position of the first block that starts at or after `row.nextPosition`; nil if there is none.
     ///
-    /// If there is such a block, the row is older than its queue.
+    /// A consistent store has no such block. If there is one, the region's row is older than the queue's blocks.
     package func blockBeyond(_ row: RegionRow) throws(HoldfastError) -> UInt64? {
         var beyond: UInt64?
         try forEachBlockPosition(of: row.number, from: row.nextPosition) { position in

@@ -9,12 +9,13 @@ internal import ReplayFormat
 final class RemoteStore {
     typealias Fetch = (RowExcerpt.Request) throws(HoldfastError) -> RowExcerpt
 
-    /// Every read needs these small tables.
+    /// The small tables that every request fetches, because every read needs them.
     private static let base = [Table.superblock, .regions, .controller].map { RowExcerpt.Range($0, bytes: 1 << 20) }
 
     private let fetch: Fetch
     private(set) var excerpt: RowExcerpt
-    /// For each table, the size with which a new range begins; it grows once a read has needed more.
+    /// For each table, the number of bytes to request for a new range of rows; it is raised once a scan has run past
+    /// the end of a range.
     private var sizes: [Table: Int] = [:]
 
     init(_ fetch: @escaping Fetch) throws(HoldfastError) {
@@ -26,7 +27,8 @@ final class RemoteStore {
         -> Value
     {
         var request = RowExcerpt.Request(Self.base)
-        // The first round runs on the previous excerpt. Its result is stale, but it shows which rows to ask for.
+        // The first round runs `body` on the previous excerpt. That result is stale and is discarded, but the run shows
+        // which rows to fetch.
         for round in 0...RowExcerpt.rangesMax {
             let rows = ExcerptRows(excerpt, sizes)
             let result = Result { () throws(HoldfastError) in try body(try StoreView.open(RowSource(.excerpt(rows)))) }
@@ -48,10 +50,12 @@ final class RemoteStore {
     }
 }
 
-/// The rows of an excerpt, which record the ranges that a read has used or missed.
+/// Serves reads from an excerpt of a remote store, and records which ranges of rows they used or lacked, for the next
+/// fetch.
 final class ExcerptRows {
     private static let (firstBytes, pageBytes) = (64 << 10, 2 * StoreView.readBytesMax)
-    /// Never reaches a caller, because the read is repeated.
+    /// The error that aborts a read when the excerpt lacks a row; callers never see it, because the read is repeated
+    /// with a larger excerpt.
     private static let missing = HoldfastError(code: .notFound, message: "The excerpt lacks a row.")
 
     let excerpt: RowExcerpt
@@ -60,7 +64,7 @@ final class ExcerptRows {
     private(set) var needsSpace = false
     /// Whether every row that was requested so far was in the excerpt.
     ///
-    /// This is tracked separately because some reads ignore errors.
+    /// A flag is needed in addition to the thrown error, because some reads ignore errors.
     private(set) var isComplete = true
 
     init(_ excerpt: RowExcerpt, _ sizes: [Table: Int]) { (self.excerpt, self.sizes) = (excerpt, sizes) }
@@ -102,7 +106,9 @@ final class ExcerptRows {
         throw Self.missing
     }
 
-    /// The part that covers `key` and reaches furthest; nil if the table is empty.
+    /// Returns the fetched range of rows that covers `key` and extends furthest beyond it; nil if the table is empty.
+    ///
+    /// If no range covers `key`, this records the range to fetch and throws.
     private func part(with key: [UInt8], in table: Table, hasValues: Bool) throws(HoldfastError) -> RowExcerpt.Part? {
         guard excerpt.counts[table, default: 0] > 0 else { return nil }
         let parts = excerpt.parts.filter {

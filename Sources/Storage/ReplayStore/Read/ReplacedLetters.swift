@@ -4,8 +4,8 @@ internal import ReplayFormat
 extension StoreReading {
     /// The positions of the selected dead letters whose key has a newer write in the queue.
     ///
-    /// If they are queued again, the region gets them after the newer writes. This reads the whole queue, in short
-    /// transactions.
+    /// If such a dead letter is retried, the region receives it after the newer write. This function reads the whole
+    /// queue, in short transactions.
     package func replacedLetters(
         of region: RegionID,
         _ selection: DeadLetterSelection
@@ -54,7 +54,8 @@ extension StoreReading {
         }
     }
 
-    /// Reads writes in one transaction after the other, so that none stays open for long.
+    /// Calls `read` in a series of short transactions, each resuming where the last one stopped, and passes the writes
+    /// that it collects to `body`.
     private func inSteps(
         _ body: (KeyedWrite) -> Void,
         _ read: @escaping @Sendable (borrowing StoreView, UInt64, inout Step) throws(HoldfastError) -> Void
@@ -72,7 +73,7 @@ extension StoreReading {
     }
 }
 
-/// A write without its value.
+/// The position, key and identity of a write, without its value.
 private struct KeyedWrite: Sendable {
     let position: UInt64
     let key: [UInt8]
@@ -83,23 +84,24 @@ private struct KeyedWrite: Sendable {
     }
 }
 
-/// What one transaction has read.
+/// The writes that one read transaction of a longer scan has collected, and the number of bytes that it has read.
 private struct Step: Sendable {
     var writes: [KeyedWrite] = []
     var bytes = 0
-    /// Where the next transaction begins; nil after the last one.
+    /// The queue position at which the next transaction resumes the scan; nil if the scan is complete.
     private(set) var next: UInt64?
 
-    /// Ends the step before `position`; returns false, which ends a scan.
+    /// Records that the next transaction must resume at `position`, and returns false to end the current scan.
     mutating func stop(at position: UInt64) -> Bool {
         next = position
         return false
     }
 }
 
-/// The newest queued writes of the keys that some dead letters have.
+/// Tracks the newest queued write for each key that belongs to a selected dead letter.
 private struct NewerWrites {
-    /// For each key and origin, the number of the newest queued write, and the last position of any.
+    /// For each key and origin, the highest incarnation and sequence number among the queued writes, and their highest
+    /// queue position.
     private var newest: [[UInt8]: [RegionID: (number: SeenRanges.Number, position: UInt64)]] = [:]
 
     var hasKeys: Bool { !newest.isEmpty }
@@ -112,9 +114,10 @@ private struct NewerWrites {
         newest[write.key]?[origin] = (max(number, known[origin]?.number ?? number), write.position)
     }
 
-    /// Whether a queued write is newer than this dead letter.
+    /// Whether the queue has a newer write with the same key as this dead letter.
     ///
-    /// The numbers of different origins cannot be compared, so the order in the queue decides.
+    /// Writes from the same origin are compared by incarnation and sequence number, and others by their queue
+    /// positions.
     func replaces(_ letter: KeyedWrite) -> Bool {
         let identity = letter.identity
         return newest[letter.key]?.contains { origin, write in

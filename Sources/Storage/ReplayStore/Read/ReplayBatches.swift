@@ -5,7 +5,7 @@ public import ReplayFormat
 
 /// Entries from the head of one region's queue, in order, to be sent to the region.
 public struct ReplayBatch: Sendable {
-    /// The region that has not received them.
+    /// The region to which the entries are to be sent.
     public var region: RegionID
     /// The entries: at least one.
     public var entries: QueueEntries
@@ -21,7 +21,7 @@ public struct ReplayBatch: Sendable {
     public var through: UInt64 { entries.lastPosition }
 
     package let queue: UInt32
-    /// Entries that had been dropped or lost before the batch was read.
+    /// The total number of the queue's entries that had been dropped or lost when the batch was read.
     package let gone: UInt64
     /// The store that the batch came from; nil if the command-line tool received it from a running service.
     let store: ReplayStore?
@@ -66,7 +66,7 @@ public struct ReplayBatch: Sendable {
         }
     }
 
-    /// The figures that an acknowledgement of this batch needs.
+    /// The batch's queue number and entry counts, which the transaction that acknowledges it needs.
     package var sent: SentBatch { SentBatch(queue: queue, entries: UInt32(clamping: entries.count), goneBefore: gone) }
 }
 
@@ -170,7 +170,7 @@ extension ReplayStore {
         return try await transact(body)
     }
 
-    /// Throws if a claim other than `number` has the region's queue.
+    /// Throws `replayerActive` if the region's queue is claimed, unless the claim is the one identified by `number`.
     package func checkClaim(_ region: RegionID, _ number: UInt64? = nil) throws(HoldfastError) {
         let active = claims.withLock { $0[region] }
         guard active == nil || active == number else { throw Self.replayerActive(region) }
@@ -184,7 +184,7 @@ extension ReplayStore {
         )
     }
 
-    /// The batches of a region's queue.
+    /// Returns an asynchronous sequence that reads a region's queue in batches, starting at its head.
     ///
     /// `entriesMax`: The maximum number of entries in a batch, at least 1.
     /// `bytesMax`: The maximum number of raw bytes in a batch; a larger entry is a batch of its own.
@@ -197,16 +197,18 @@ extension ReplayStore {
         ReplayBatches(store: self, region: region, entriesMax: max(1, entriesMax), bytesMax: bytesMax, now: now)
     }
 
-    /// The entries from the cursor on.
+    /// The result of reading a queue from its first unacknowledged entry, or from a later position.
     package struct Head: Sendable {
         package var queue: UInt32
         package var gone: UInt64
         package var entries = QueueEntries()
-        /// The fencing epoch, for entries that another process has read.
+        /// The fencing epoch at the time of the read, for entries that were received from the process that has the
+        /// store open.
         package var epoch: UInt64 = 0
         /// Whether the next block is damaged, so that the writer must skip it before more can be read.
         var isDamaged = false
-        /// Whether all blocks that were needed could be used; if not, entries are missing.
+        /// Whether every block that the read needed was in memory; if not, `entries` is incomplete and the read must be
+        /// repeated on a reader thread.
         var isLoaded = true
 
         package init(queue: UInt32, gone: UInt64) { (self.queue, self.gone) = (queue, gone) }
@@ -214,8 +216,8 @@ extension ReplayStore {
 
     /// Reads the first entries of a queue, and skips damaged blocks at its head.
     ///
-    /// `position`: Reads ahead of the cursor, from this position on. Such a read ends before a damaged block, and skips
-    /// nothing.
+    /// `position`: If not nil, the read starts at this position instead of at the head. Such a read-ahead stops before
+    /// a damaged block instead of skipping it.
     package func readHead(
         _ region: RegionID,
         from position: UInt64? = nil,
@@ -231,8 +233,8 @@ extension ReplayStore {
         while true {
             let head = try await readOnce(region, entriesMax: entriesMax, bytesMax: bytesMax)
             guard head.entries.isEmpty, head.isDamaged else { return head }
-            // Have the writer quarantine the damaged block. A replica never does that: this transaction throws instead,
-            // as does the next command that needs the block.
+            // Run a write transaction that quarantines the damaged block. A replica never quarantines blocks, so on a
+            // replica this transaction throws, as does the next command that needs the block.
             let time = now()
             let isRepaired = try await transact { (transaction) throws(HoldfastError) in
                 let before = transaction.core.changes

@@ -33,7 +33,7 @@ extension ReplayStore {
         _ body: (borrowing StoreView) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
         try checkProcess()
-        // The queue runs it on this thread, and `close` waits for it.
+        // `sync` runs the read on this thread, but through the `readers` dispatch queue, so that `close` waits for it.
         return try readers.sync { readNow(body) }.get()
     }
 
@@ -64,7 +64,8 @@ extension ReplayStore {
         }
     }
 
-    /// Begins a read; if every reader slot is taken, first frees the slots of ended processes.
+    /// Begins an LMDB read transaction; if every reader slot is taken, it frees the slots of dead processes and
+    /// retries.
     static func beginRead(_ environment: Environment) throws(HoldfastError) -> Transaction {
         do throws(LMDBError) {
             do throws(LMDBError) {
@@ -81,10 +82,11 @@ extension ReplayStore {
 }
 
 extension StoreView {
-    /// The entries from the cursor on, up to the limits, but at least one unless the queue is empty.
+    /// Reads entries from the head of a region's queue, up to `entriesMax` and `bytesMax`, but at least one unless the
+    /// queue is empty.
     ///
-    /// `position`: The first position to read, if that is after the cursor.
-    /// `loaded`: The blocks that the read may use; nil for all.
+    /// `position`: The first position to read, if that is after the head.
+    /// `loaded`: The blocks that are known to be in memory; the read stops at any other block. Nil allows all blocks.
     package func head(
         of region: RegionID,
         from position: UInt64 = 0,
@@ -114,9 +116,11 @@ extension StoreView {
         return reader.finish(isLoaded: isLoaded)
     }
 
-    /// The gaps that operators have cut between the `entries` from `position` on, by their first position.
+    /// Returns the deliberately removed ranges that a read of `entries` entries from `position` must skip, as a map
+    /// from each range's first position to the position after it.
     ///
-    /// If a row is damaged, the read ends at its gap, and the writer reports the damage.
+    /// If a row of the table `lost` is damaged, its range is not returned. The read then stops at that gap, and the
+    /// writer reports the damage.
     private func removals(of region: RegionID, _ row: RegionRow, from position: UInt64, entries: Int) -> [UInt64:
         UInt64]
     {
@@ -146,7 +150,7 @@ extension StoreView {
 ///
 /// A long read collects blocks in batches and decodes each batch in parallel.
 private struct HeadReader {
-    /// A block that waits to be decoded.
+    /// A block that has been read but not decoded yet, so that it can be decoded in parallel with others.
     private struct Waiting: Sendable {
         var key: [UInt8]
         var bytes: SharedBytes
@@ -166,16 +170,18 @@ private struct HeadReader {
     private var head: ReplayStore.Head
     /// The position after the last entry that was read.
     private var next: UInt64
-    /// Whether the limits allow no more entries.
+    /// Whether the read has reached `entriesMax` or `bytesMax`.
     private var isFull = false
     /// Whether block bytes stay valid until the end of the read, so that their decoding can be deferred and batched.
     private let blocksStay: Bool
-    /// The raw bytes of all blocks but the first, according to their headers.
+    /// The uncompressed size in bytes, according to their headers, of the blocks whose decoding was deferred.
     private var bytes = 0
     private var waiting: [Waiting] = []
-    /// The estimated cost of decoding the waiting blocks, expressed as raw bytes of compressed blocks.
+    /// The estimated cost of decoding the blocks in `waiting`: their uncompressed size in bytes, discounted for blocks
+    /// that need no decompression.
     private var waitingWork = 0
-    /// For the first position of each gap that the read may cross, the position after it.
+    /// The deliberately removed ranges that the read may skip, as a map from each range's first position to the
+    /// position after it.
     var removed: [UInt64: UInt64] = [:]
 
     init(
@@ -193,18 +199,21 @@ private struct HeadReader {
         (next, end) = (max(position, row.headPosition), row.nextPosition)
     }
 
-    /// The maximum number of blocks in a batch, which bounds the work that is wasted after a damaged block.
+    /// The maximum number of blocks that are decoded together, which bounds the work wasted on blocks after a damaged
+    /// one.
     private static let togetherMax = 256
-    /// The minimum amount of work for which parallel decoding is worth waking other threads.
+    /// The minimum value of `waitingWork` at which parallel decoding is worth the cost of waking other threads.
     private static let parallelWorkMin = 128 << 10
     /// How many times faster an uncompressed block is decoded than a compressed one.
     private static let plainBytesFactor = 8
 
-    /// Takes the next block of the queue; false if the read needs no more.
+    /// Decodes the next block of the queue, or defers it for parallel decoding; returns false if the read needs no more
+    /// blocks.
     mutating func take(_ block: borrowing StoredBlock) -> Bool {
         isFull = head.entries.count >= entriesMax
         if isFull { return false }
-        // A short read needs only the first block, which therefore does not wait for others.
+        // Decode the first block at once, because a short read needs no other. Also decode at once if the block's bytes
+        // will not stay valid.
         guard blocksStay, !head.entries.isEmpty else {
             return add(Self.decode(block.key, block.bytes, store, head.queue, codec))
         }
@@ -214,26 +223,29 @@ private struct HeadReader {
             guard addWaiting() else { return false }
         }
         waiting.append(Waiting(key: block.key, bytes: SharedBytes(unretained: block.bytes)))
-        // An uncompressed block is longer than its writes.
+        // Only a compressed block is smaller than its writes. An uncompressed one is cheaper to decode, so it adds less
+        // to the estimate.
         waitingWork += block.bytes.count < rawBytes ? rawBytes : rawBytes / Self.plainBytesFactor
         return true
     }
 
-    /// Whether the waiting blocks, which end before `key`, have all entries that are still wanted.
+    /// Whether the blocks in `waiting`, which end before the block with `key`, hold enough entries to reach
+    /// `entriesMax`.
     private func hasEnough(before key: [UInt8]) -> Bool {
         guard let position = try? Key.number(from: key.span), position > next else { return false }
         return position - next >= UInt64(entriesMax - head.entries.count)
     }
 
-    /// The entries that were read.
+    /// Decodes the remaining deferred blocks, and returns the entries that were read.
     ///
-    /// `isLoaded`: Whether all blocks that were needed could be used. If not, another read follows, and the waiting
-    /// blocks are not decoded for this one.
+    /// `isLoaded`: Whether every block that the read needed was in memory. If not, the caller repeats the read, so the
+    /// deferred blocks are not decoded.
     consuming func finish(isLoaded: Bool) -> ReplayStore.Head {
         head.isLoaded = isLoaded
         guard isLoaded else { return head }
         _ = addWaiting()
-        // The end of the queue must be where the region's row says.
+        // Unless a limit stopped the read, it must have reached the end position in the region's row. Otherwise blocks
+        // are missing.
         skipRemoved()
         if !isFull, next != end { head.isDamaged = true }
         return head
@@ -243,7 +255,8 @@ private struct HeadReader {
         while !removed.isEmpty, let after = removed.removeValue(forKey: next) { next = after }
     }
 
-    /// Decodes the waiting blocks, and adds their entries; false if the read needs no more.
+    /// Decodes the deferred blocks and adds their entries to the result; returns false if the read needs no more
+    /// blocks.
     private mutating func addWaiting() -> Bool {
         guard !waiting.isEmpty else { return true }
         let (blocks, store, queue, codec) = (waiting, store, head.queue, codec)
@@ -261,7 +274,8 @@ private struct HeadReader {
         return true
     }
 
-    /// Adds the entries of a block, which is nil if it is damaged; false if the read needs no more.
+    /// Adds the entries of a decoded block to the result, where nil stands for a damaged block; returns false if the
+    /// read must stop.
     private mutating func add(_ block: Decoded?) -> Bool {
         skipRemoved()
         guard let block, block.header.firstPosition <= next, block.header.lastPosition < end else {
@@ -301,7 +315,7 @@ private struct HeadReader {
 /// disk would block a thread of the cooperative pool. A task therefore reads on its own thread only if all the blocks
 /// it needs are in memory, because they were either prefetched or are still in the memtable.
 package struct LoadedBlocks: Sendable {
-    /// The first position of the last loaded block.
+    /// The position of the first entry of the last block that was prefetched.
     private let last: UInt64
     /// The monotonic time after which the kernel may have evicted the blocks from the page cache.
     private let expiry: UInt64
@@ -315,7 +329,8 @@ package struct LoadedBlocks: Sendable {
 
     /// Prefetches the blocks of a queue after `position`.
     ///
-    /// `isFirst`: Whether this is the region's first read. It loads nothing, because it may be the only one.
+    /// `isFirst`: Whether this is the first read of the region's queue. If so, nothing is prefetched, because no
+    /// further read may follow.
     init(_ view: borrowing StoreView, _ queue: UInt32, behind position: UInt64, isFirst: Bool) {
         expiry = System.monotonicNanoseconds + Self.validNanoseconds
         guard !isFirst else {
@@ -326,7 +341,8 @@ package struct LoadedBlocks: Sendable {
         var (last, bytes, sum) = (position, 0, UInt8(0))
         // Ignore damage: the read that needs the block reports it.
         try? view.forEachBlock(of: queue, from: position + 1) { (block) throws(HoldfastError) in
-            // The page that leads to the next block is loaded by now, but not the block itself.
+            // Stop before this block if the window is full or the block is in the memtable. The scan has then loaded
+            // the B-tree leaf that refers to the block, but not the block's overflow pages.
             guard bytes < Self.bytesMax, let first = try? block.position(), first < memtableStart else { return false }
             for index in stride(from: 0, to: block.bytes.count, by: System.pageSize) { sum &+= block.bytes[index] }
             if !block.bytes.isEmpty { sum &+= block.bytes[block.bytes.count - 1] }
@@ -339,7 +355,7 @@ package struct LoadedBlocks: Sendable {
 
     func isValid(at nanoseconds: UInt64) -> Bool { nanoseconds < expiry }
 
-    /// Whether a block is in memory.
+    /// Whether a block can be read without disk I/O, because it was prefetched or is in the memtable.
     ///
     /// `memtableStart`: The first position whose block is not in the data file yet.
     func has(_ block: borrowing StoredBlock, memtableStart: UInt64) -> Bool {
@@ -360,7 +376,7 @@ extension ReplayStore {
     /// The maximum number of entries for a read that runs on the caller's thread.
     private static let shortEntriesMax = 1024
 
-    /// The entries at the head of a queue, up to the next damaged block.
+    /// Reads entries from the head of a queue, and stops at the first damaged block instead of skipping it.
     func readOnce(_ region: RegionID, entriesMax: Int, bytesMax: Int) async throws(HoldfastError) -> Head {
         let codec = codec
         guard entriesMax <= Self.shortEntriesMax else {

@@ -9,7 +9,7 @@ package struct RowExcerpt: Sendable {
     package struct Range: Sendable, Hashable {
         package var table: Table
         package var start: [UInt8]
-        /// The range ends with the row that exceeds this size.
+        /// The size limit of the range in bytes; the row that exceeds the limit is the last one included.
         package var bytes: Int
         /// Whether the values are included, or only the keys.
         package var hasValues: Bool
@@ -19,7 +19,7 @@ package struct RowExcerpt: Sendable {
         }
     }
 
-    /// What a reader asks for.
+    /// The ranges of rows that a remote reader requests from the process that has the store.
     package struct Request: Sendable, Hashable {
         package var ranges: [Range]
         /// Whether to count the free pages, which reads the whole free list.
@@ -30,7 +30,7 @@ package struct RowExcerpt: Sendable {
         }
     }
 
-    /// The rows of one range.
+    /// The rows that were fetched for one requested range.
     package struct Part: Sendable {
         package var range: Range
         package var rows: [(key: [UInt8], value: [UInt8])]
@@ -41,14 +41,14 @@ package struct RowExcerpt: Sendable {
             (self.range, self.rows, self.isLast) = (range, rows, isLast)
         }
 
-        /// Whether the part shows if the table has `key`.
+        /// Whether the fetched rows span `key`, so that they are enough to determine whether the table contains it.
         func covers(_ key: [UInt8]) -> Bool {
             let isAfterStart = !key.precedes(range.start) || rows.first.map { !key.precedes($0.key) } == true
             return isAfterStart && (isLast || rows.last.map { !$0.key.precedes(key) } == true)
         }
     }
 
-    /// The maximum number of bytes of all parts, apart from the last row.
+    /// The maximum total size of an excerpt's rows in bytes, which only its last row may exceed.
     package static let bytesMax = 32 << 20
     package static let rangesMax = 1024
 
@@ -91,7 +91,8 @@ extension StoreView {
                 part.rows.append((key, range.hasValues ? value.array : []))
                 let size = key.count + (range.hasValues ? value.count : 0) + 16
                 total += size
-                // The row before the start does not count, so that each part gets beyond its start.
+                // The row before `range.start` does not count towards the size limit. Otherwise a large one could keep
+                // the range from including any requested row.
                 if !key.precedes(range.start) { bytes += size }
                 return true
             }

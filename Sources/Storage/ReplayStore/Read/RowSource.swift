@@ -48,7 +48,7 @@ struct RowSource {
         }
     }
 
-    /// The pair of `key`, or else the last pair before it; nil if there is none.
+    /// Returns the pair with the greatest key that is at most `key`; nil if there is none.
     func pair(upTo key: [UInt8], in table: Table) throws(HoldfastError) -> (key: [UInt8], value: [UInt8])? {
         let changes = memtable[table]
         if let pair = changes?.added.last(upTo: key), let value = pair.value { return (pair.key, value) }
@@ -80,8 +80,8 @@ struct RowSource {
         }
         var merge = Merge(changes.rows, from: start)
         if !changes.isCleared {
-            // If all pairs deleted at the front come before `start`, begin at `start`; otherwise begin after the
-            // deleted pairs.
+            // `changes.front` lists the keys that were deleted from the front of the data file's table. If they all
+            // precede `start`, scan from `start`; otherwise scan from the first pair after them.
             let isFurther = changes.front.last.map { $0.precedes(start) } ?? true
             let (start, front) = isFurther ? (start, []) : ([], changes.front)
             try stored.scan(table, from: start, behind: front, readsValues: readsValues) {
@@ -93,7 +93,8 @@ struct RowSource {
         try merge.giveOut(changes.added, from: start, body)
     }
 
-    /// The number of pairs in a table, based on the number that the data file states.
+    /// Returns the number of pairs in a table: the count that the data file records, adjusted for the memtable's
+    /// changes.
     func count(_ table: Table) throws(HoldfastError) -> Int {
         guard let changes = memtable[table] else { return try stored.count(table) }
         var count = changes.isCleared ? 0 : try stored.count(table)
@@ -108,13 +109,13 @@ struct RowSource {
     }
 }
 
-/// Merges the pairs of the data file with later changes, in the order of their keys.
+/// Merges the pairs of the data file with the memtable's changes, in the order of their keys.
 private struct Merge {
     typealias Body = (_ key: [UInt8], _ value: Span<UInt8>) throws(HoldfastError) -> Bool
 
     private let rows: SortedRows
     private var place: SortedRows.Place
-    /// False once the body has returned false.
+    /// Whether the scan continues; false once the caller's `body` has returned false.
     private var goesOn = true
 
     init(_ rows: SortedRows, from start: [UInt8]) {
@@ -122,7 +123,8 @@ private struct Merge {
         place = rows.place(from: start)
     }
 
-    /// Calls `body` with the changes before a pair of the data file, then with the current state of this pair.
+    /// Passes to `body` the memtable's pairs that sort before the data file's pair with `key`, and then that pair,
+    /// unless the memtable replaces or deletes it.
     mutating func take(_ key: [UInt8], _ value: Span<UInt8>, _ body: Body) throws(HoldfastError) -> Bool {
         while goesOn, let pair = rows[place], pair.key.precedes(key) { try giveOut(pair, body) }
         guard goesOn else { return false }
@@ -130,12 +132,12 @@ private struct Merge {
         return goesOn
     }
 
-    /// Calls `body` with the changes after all pairs of the data file.
+    /// Passes to `body` the memtable's remaining pairs, which sort after every pair of the data file.
     mutating func finish(_ body: Body) throws(HoldfastError) {
         while goesOn, let pair = rows[place] { try giveOut(pair, body) }
     }
 
-    /// Calls `body` with the pairs that were appended after all others.
+    /// Passes to `body` the pairs that the memtable has appended at the end of the table, from `start` on.
     mutating func giveOut(_ added: SortedRows, from start: [UInt8], _ body: Body) throws(HoldfastError) {
         var place = added.place(from: start)
         while goesOn, let pair = added[place], let value = pair.value {
@@ -150,7 +152,8 @@ private struct Merge {
     }
 }
 
-/// The rows of the data file.
+/// The rows beneath the memtable, read through an LMDB transaction, directly from the data file's pages, or from an
+/// excerpt of a remote store.
 enum StoredRows {
     case transaction(TransactionRows)
     case pages(PageRows)
@@ -193,7 +196,7 @@ enum StoredRows {
 
     /// Calls `body` with each pair from `start` on, in the order of the keys, until it returns false.
     ///
-    /// `front`: The keys of the first pairs. If there are any, the scan begins after them, not at `start`.
+    /// `front`: The keys of the table's first pairs, which are to be skipped. If it is not empty, `start` is ignored.
     /// `readsValues`: Whether `body` needs the values. If not, it may get empty ones, and large values are not read.
     func scan(
         _ table: Table,
@@ -205,12 +208,13 @@ enum StoredRows {
         switch self {
         case .transaction(let rows): try rows.scan(table, from: start, behind: front, body)
         case .pages(let rows): try rows.scan(table, from: start, behind: front, readsValues: readsValues, body)
-        // An excerpt includes the changes since the checkpoint, so `front` is empty.
+        // An excerpt already has the memtable's changes merged in, so there are no deleted pairs to skip and `front` is
+        // empty.
         case .excerpt(let rows): try rows.scan(table, from: start, readsValues: readsValues, body)
         }
     }
 
-    /// The number of pairs that a table states.
+    /// Returns the recorded number of pairs in a table, without counting them.
     func count(_ table: Table) throws(HoldfastError) -> Int {
         switch self {
         case .transaction(let rows): try rows.count(table)
@@ -219,7 +223,7 @@ enum StoredRows {
         }
     }
 
-    /// The free space in the data file, and its last transaction; this reads the whole free list.
+    /// Returns the free space in the data file and the number of its last transaction; this reads the whole free list.
     func space() throws(HoldfastError) -> StoreView.Space {
         switch self {
         case .transaction(let rows): try rows.space()
@@ -230,7 +234,7 @@ enum StoredRows {
 }
 
 extension Table {
-    /// The fields of a stored row.
+    /// Verifies the checksum of a stored row of this table, and returns the row's encoded fields.
     ///
     /// - Throws: `damaged` if its checksum is wrong.
     func fields(of value: Span<UInt8>, key: [UInt8]) throws(HoldfastError) -> [UInt8] {

@@ -1,13 +1,15 @@
 internal import RegionFailover
 internal import ReplayFormat
 
-// After a lost write, a page still has the content of an earlier commit, and all of its checksums are valid. Only a
-// comparison with other tables reveals this, because rows, queues and events are written in the same transaction.
+// If the disk loses a page write, the page keeps the content of an earlier commit, and all of its checksums are valid.
+// Only a comparison between tables reveals this: the regions' and the controller's rows are written in the same
+// transaction as the queues and the event history, so they must agree.
 
 extension StoreView {
-    /// Throws if rows are older than the store's queues or its history, or if they count other rows that are missing.
+    /// Throws if a region's row or the controller's event counter is older than the queue or history that it describes,
+    /// or if it counts dead letters or events that are missing.
     ///
-    /// With such a row, the next change could remove or overwrite newer blocks, or use an epoch twice.
+    /// With such a stale row, the next change could remove or overwrite newer blocks, or use an epoch twice.
     ///
     /// - Throws: `damaged`.
     package func verifyRowsAreNewest() throws(HoldfastError) {
@@ -41,15 +43,15 @@ extension StoreView {
         try verifyHistory()
     }
 
-    /// The last position in blocks that begin at or after the next position in their queue's row; nil if there are
-    /// none.
+    /// Returns the last position in the blocks that start at or after `row.nextPosition`; nil if there are none, as in
+    /// a consistent store.
     ///
-    /// Only verified blocks count.
+    /// Blocks that fail verification are ignored.
     private func verifiedEnd(beyond row: RegionRow) throws(HoldfastError) -> UInt64? {
         var beyond: UInt64?
         try forEachBlock(of: row.number, from: row.nextPosition) { (block) throws(HoldfastError) in
-            // Check the position in the header: a flipped bit can make a key too large, and a damaged tree can begin a
-            // scan anywhere.
+            // Trust the position in the verified header, not the scan's order: a flipped bit can make a key too large,
+            // and in a damaged tree a scan can begin anywhere.
             if let header = try? block.header(), header.firstPosition >= row.nextPosition {
                 beyond = header.lastPosition
             }

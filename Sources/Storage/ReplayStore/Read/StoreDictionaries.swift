@@ -2,11 +2,12 @@ internal import ReplayFormat
 internal import Zstd
 
 extension StoreView {
-    /// The dictionaries of which at least one copy can be read, by number.
+    /// Returns the store's compression dictionaries by number, leaving out any whose stored copies are all damaged.
     package func dictionaries() throws(HoldfastError) -> [UInt32: [UInt8]] {
         var found: [UInt32: [UInt8]] = [:]
         try scan(.dictionaries) { (key, value) throws(HoldfastError) in
-            // Ignore damaged copies: blocks need only one copy, and 'holdfast check' reports the damaged one.
+            // Ignore a damaged copy of a dictionary: one intact copy is enough to decompress blocks, and 'holdfast
+            // check' reports the damaged one.
             if let (number, _, bytes) = try? DictionaryRow.read(key, value) { found[number] = found[number] ?? bytes }
             return true
         }

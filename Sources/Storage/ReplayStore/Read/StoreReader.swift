@@ -32,10 +32,11 @@ package final class StoreReader {
     /// Decompresses blocks.
     package let codec = FrameCodec()
     private let source: Source
-    /// The lock that keeps writers out, if this reader needs one.
+    /// The shared directory lock that keeps writers out if this reader cannot register in LMDB's reader table;
+    /// otherwise nil.
     private let lock: DirectoryLock?
     private let isComplete: Bool
-    /// Whether this program keeps every writer out, so that the journal must be whole.
+    /// Whether this process holds the store's lock, so that no concurrent writer can explain a gap in the journal.
     private let isLocked: Bool
     /// The data file's name.
     package let file: String
@@ -147,7 +148,8 @@ package final class StoreReader {
         while true {
             let meta = try pages { () throws(PageError) in try data.newestMeta() }
             hold(meta)
-            // A writer that had begun its next transaction before the call of `hold` can overwrite this commit's pages.
+            // If another commit has happened meanwhile, the pin may have come too late to keep the writer from reusing
+            // this commit's pages, so start again.
             guard try pages({ () throws(PageError) in try data.newestMeta() }).transaction == meta.transaction else {
                 guard !isLate() else { throw tooFast }
                 continue
@@ -157,7 +159,8 @@ package final class StoreReader {
                 return try StoreView.open(snapshot, with: nil, isComplete: isComplete, isLocked: isLocked).memtable
             }
             if let memtable = try? memtable.get(), !memtable.isUnfinished { return (meta, memtable) }
-            // After a checkpoint, the journal's records are overwritten, so read again if there is a newer commit.
+            // The journal was unreadable or ended in a torn record. The writer overwrites records after a checkpoint,
+            // so retry if there is a newer commit.
             let now = try pages { () throws(PageError) in try data.newestMeta() }
             if now.transaction == meta.transaction { return (meta, try memtable.get()) }
             guard !isLate() else { throw tooFast }
@@ -174,13 +177,15 @@ package final class StoreReader {
         )
     }
 
-    /// Refuses a data file that another process writes under another name.
+    /// Throws if another process is writing to the data file through a link in a different directory.
     ///
-    /// That writer looks for readers in another `lock.mdb`, and would overwrite pages that are read here.
+    /// That writer checks for readers in its own directory's `lock.mdb`, so it would overwrite pages that this reader
+    /// has pinned.
     private static func checkOneName(_ path: String) throws(HoldfastError) {
         let data = path + "/" + DataFile.name
         guard !FileSystem.isLink(data) else { throw .isLink(data) }
-        // Check twice, since a writer of this directory can end between the two calls.
+        // A locked data file in an unlocked directory indicates a writer elsewhere. Check twice, because a writer in
+        // this directory may exit between the two lock checks.
         for _ in 0..<2 {
             let isElsewhere = try system { () throws(SystemError) in
                 let isHeld = try FileLock.isHeld(data)

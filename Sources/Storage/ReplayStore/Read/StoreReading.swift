@@ -56,9 +56,11 @@ extension StoreReading {
         }
     }
 
-    /// What the next append to each region would drop, with these limits in place of the present ones.
+    /// Estimates which entries the next append to each region would drop if `limits` and `total` replaced the current
+    /// limits.
     ///
-    /// `accepted`: The machine's clocks, for an estimate as if the wall clock had been accepted.
+    /// `accepted`: A reading of the system's clocks. If it is given, the estimate assumes that the store has accepted
+    /// that wall-clock time, so that time skipped by a clock jump counts towards the entries' age.
     package func dropEstimates(
         of limits: [RegionID: QueueLimits] = [:],
         total: TotalLimits? = nil,

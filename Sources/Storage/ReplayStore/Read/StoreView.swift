@@ -12,7 +12,8 @@ package struct StoreView: RowReader, ~Copyable {
     package var storeID: StoreID { superblock.store }
     /// The number of bytes after which a read should stop, if it can be split into several reads.
     package let readBytes: Int
-    /// Whether the view knows every table; false if it knows only those that the writer had opened before.
+    /// Whether the view can see every table of the store; false if it sees only the tables that this process's writer
+    /// has opened.
     let knowsTables: Bool
 
     /// Opens a view on the pages of a store's data file.
@@ -63,7 +64,7 @@ package struct StoreView: RowReader, ~Copyable {
         try key(upTo: Key.number(position), in: .queue(queue)).flatMap { try? Key.number(from: $0.span) } ?? position
     }
 
-    /// `key` if the table has it, and otherwise the last key before it; nil if there is none.
+    /// Returns the greatest key of the table that is at most `key`; nil if there is none.
     func key(upTo key: [UInt8], in table: Table) throws(HoldfastError) -> [UInt8]? {
         try source.pair(upTo: key, in: table)?.key
     }
@@ -78,7 +79,8 @@ package struct StoreView: RowReader, ~Copyable {
     /// Opens a view of the store in the rows of `source`.
     ///
     /// `unknown`: The name of a table that does not belong to a store, if there is one.
-    /// `isNew`: Whether `source` has every table of the store, and its format must still be checked.
+    /// `isNew`: Whether the store is being read from scratch, so that `source` has every table and the format version
+    /// must be checked; false for a read of a store that this process has open for writing.
     static func open(
         _ source: RowSource,
         _ unknown: String? = nil,
@@ -183,7 +185,7 @@ package struct StoreView: RowReader, ~Copyable {
         }
     }
 
-    /// How much all queues may hold together.
+    /// Returns the limits on the entries and bytes of all queues together; unlimited if none are stored.
     package func totalLimits() throws(HoldfastError) -> TotalLimits {
         guard let fields = try controllerRow(Key.controller(ControllerRows.Name.limits.rawValue)) else {
             return .unlimited
@@ -191,7 +193,7 @@ package struct StoreView: RowReader, ~Copyable {
         return try format("The total limits") { () throws(FormatError) in try TotalLimits(decoding: fields.span) }
     }
 
-    /// How a region's queue is replayed.
+    /// Returns the replay settings of a region's queue, or the defaults if none are stored.
     package func replaySettings(_ region: RegionID) throws(HoldfastError) -> ReplaySettings {
         guard let fields = try controllerRow(Key.replaySettings(region)) else { return .standard }
         return try format("The replay settings of region '\(region)'") { () throws(FormatError) in
@@ -213,7 +215,7 @@ package struct StoreView: RowReader, ~Copyable {
         return rows
     }
 
-    /// The number that the next event gets; nil if its row does not exist.
+    /// Returns the number that the next failover event will get; nil if the row with this counter does not exist.
     func nextEvent() throws(HoldfastError) -> UInt64? {
         guard let fields = try controllerRow(Key.controller(ControllerRows.Name.events.rawValue)) else { return nil }
         return try format("The event number") { () throws(FormatError) in
@@ -221,10 +223,10 @@ package struct StoreView: RowReader, ~Copyable {
         }
     }
 
-    /// The number that the next event gets, and how many are kept.
+    /// Returns the number that the next failover event will get, and the number of events in the history.
     package func historyState() throws(HoldfastError) -> (next: UInt64, count: UInt64) {
         guard let next = try nextEvent() else { return (1, 0) }
-        // LMDB's own count has no checksum, so the first key shows how many events there are.
+        // LMDB's own row count has no checksum, so derive the number of events from the number of the oldest one.
         var first = next
         try scanKeys(.history) { (key) throws(HoldfastError) in
             first = try format("A key of 'history'") { () throws(FormatError) in try Key.number(from: key.span) }
@@ -233,11 +235,11 @@ package struct StoreView: RowReader, ~Copyable {
         return (next, first < next ? min(next - first, UInt64(FailoverConfiguration.historyCapacityMax) + 1) : 0)
     }
 
-    /// The latest changes of the acting primary, of states and of the configuration, which are kept longer than the
-    /// history.
+    /// Returns the latest changes of the primary, of region states and of the configuration, which the store retains
+    /// after the event history has evicted them.
     ///
-    /// If their row is damaged there are none: a store can be opened without them, and 'holdfast check' reports the
-    /// row.
+    /// A damaged row is skipped, because the store can be opened without these changes and 'holdfast check' reports the
+    /// damage.
     package func retainedChanges() -> RetainedChanges {
         var kept = RetainedChanges()
         try? scan(.superblock) { (key, value) throws(HoldfastError) in
@@ -249,7 +251,8 @@ package struct StoreView: RowReader, ~Copyable {
         return kept
     }
 
-    /// The last events with their numbers, oldest first, and before them the changes that are kept longer.
+    /// Returns the numbered events of the history, oldest first, preceded by the older ones that `retainedChanges()`
+    /// still has.
     package func longHistory() throws(HoldfastError) -> [(number: UInt64, event: FailoverEvent)] {
         let last = try history()
         let first = last.first?.number ?? .max
@@ -288,7 +291,8 @@ package struct StoreView: RowReader, ~Copyable {
         try source.scan(table, from: start, body)
     }
 
-    /// Scans the values too, or only the keys.
+    /// Calls `body` with each pair from `start` on, until it returns false; without `readsValues`, the values may be
+    /// empty.
     func scan(
         _ table: Table,
         from start: [UInt8],
@@ -307,14 +311,15 @@ package struct StoreView: RowReader, ~Copyable {
         try source.scan(table, from: start, readsValues: false) { (key, _) throws(HoldfastError) in try body(key) }
     }
 
-    /// The number of the last transaction according to the journal or its row; 0 for a store without a journal.
+    /// The number of the last transaction replayed from the journal, or else the one that the superblock records for
+    /// the journal; 0 if there is neither.
     package var lastTransaction: UInt64 { source.memtable.transaction ?? superblock.journal?.transaction ?? 0 }
 
     /// The free space in the data file, and the last transaction of the store.
     package struct Space: Sendable, Hashable {
         /// The number of the last transaction that changed the store.
         package var lastTransaction: UInt64
-        /// Bytes of pages that are free inside the file.
+        /// The total size in bytes of the free pages in the data file.
         package var freeBytes: UInt64
 
         package init(lastTransaction: UInt64, freeBytes: UInt64) {

@@ -15,27 +15,28 @@ final class TransactionRows {
     /// The number of the commit that is read.
     var number: UInt64 { lmdb.number }
 
-    /// Moves to the newest commit, which has these databases.
+    /// Advances the read transaction to the newest commit, and replaces the table handles with `databases`.
     func renew(_ databases: [Table: Database]) throws(LMDBError) {
         try lmdb.renew()
         self.databases = databases
     }
 
-    /// Whether a pair exists.
+    /// Returns whether `table` has a pair with `key`.
     ///
-    /// - Throws: The error with which LMDB would refuse to replace or remove the pair.
+    /// - Throws: `MDB_CORRUPTED` if the pair's value refers to pages of other data, so that it cannot be replaced or
+    ///   removed.
     func hasOwnPair(_ key: [UInt8], in table: Table) throws(LMDBError) -> Bool {
         guard let database = databases[table] else { return false }
         return try lmdb.hasOwnPair(key, in: database)
     }
 
-    /// Throws the error with which LMDB would refuse to remove the pair after the first ones, whose keys are `front`.
+    /// Throws if the table's first pair after those with the keys `front` is damaged so that it cannot be deleted.
     func verifyPair(behind front: [[UInt8]], in table: Table) throws(LMDBError) {
         guard let database = databases[table] else { return }
         try lmdb.verifyPair(behind: front, in: database)
     }
 
-    /// Throws the error with which LMDB would refuse to remove all pairs of a table.
+    /// Throws if the table cannot be emptied because one of its values refers to pages of other data.
     func verifyPairs(of table: Table) throws(LMDBError) {
         if let database = databases[table] { try lmdb.hasExactRuns(database) }
     }
@@ -92,10 +93,10 @@ final class TransactionRows {
 extension Transaction {
     /// Calls `body` with each pair from `start` on, in the order of the keys, until it returns false.
     ///
-    /// `table`: The store's table, or nil for a database of LMDB itself. If the keys of rows do not rise, a row exists
-    /// twice or the tree is damaged, and the scan throws. Blocks of a queue may be out of order, since each contains
-    /// its own position.
-    /// `front`: The keys of the first pairs. If there are any, the scan begins after them, not at `start`.
+    /// `table`: The store's table, or nil for a database of LMDB itself. The scan throws if the keys of the table's
+    /// rows are not strictly ascending, which means that a row exists twice or the tree is damaged. Blocks of a queue
+    /// may be out of order, since each contains its own position.
+    /// `front`: The keys of the table's first pairs, which are to be skipped. If it is not empty, `start` is ignored.
     package func scan(
         _ database: Database,
         of table: Table? = nil,
@@ -135,8 +136,7 @@ extension Transaction {
         _ = try table.fields(of: row.value.span, key: row.key)
     }
 
-    /// Throws the error with which ``delete(_:in:)`` would refuse the pair after the first ones, whose keys are
-    /// `front`.
+    /// Throws if ``delete(_:in:)`` would reject as damaged the database's first pair after those with the keys `front`.
     func verifyPair(behind front: [[UInt8]], in database: Database) throws(LMDBError) {
         let pageSize = try pageSize()
         var cursor = try cursor(database)
@@ -175,7 +175,8 @@ extension Transaction {
 }
 
 extension Cursor {
-    /// Moves to the pair after the first ones, whose keys are `front`.
+    /// Moves the cursor past the database's first pairs, whose keys `front` lists; returns false if no pair follows
+    /// them.
     fileprivate mutating func pass(_ front: [[UInt8]]) throws(LMDBError) -> Bool {
         if let last = front.last, try seek(last), key.array == last {
             // With damaged keys, the search can land on a different pair with the same key, so check its predecessor

@@ -3,24 +3,25 @@ package import ReplayFormat
 
 /// What has become of a write that is not in its queue.
 package enum WriteFate: String, Sendable {
-    /// The region has acknowledged it.
+    /// The region has acknowledged the write.
     case delivered
     case deadLetter
-    /// It was a dead letter, and was queued again at a new position.
+    /// The write was a dead letter, and was queued again at a new position.
     case retried
     case dropped, expired, discarded, deleted, damaged, missing, drained, moved
-    /// The queue has never accepted it.
+    /// The queue has never accepted the write.
     case neverQueued
-    /// It is older than the queue's deduplication window.
+    /// The write's identity is older than the queue's deduplication window, so the store has no record of it.
     case forgotten
-    /// It has left the queue, and the store cannot tell whether it was delivered.
+    /// The write has left the queue, and the store cannot determine whether it was delivered.
     case uncertain
 
     fileprivate init(_ reason: DepartureLog.Reason) { self = Self(rawValue: String(describing: reason)) ?? .uncertain }
 }
 
 extension StoreView {
-    /// The fate of the entry at a position for which the queue has no entry, and the row of `lost` that records it.
+    /// Returns what became of the entry at a `position` that is not in the queue, and the row of the table `lost` that
+    /// records it, if any.
     package func fate(at position: UInt64, of region: RegionID, _ row: RegionRow) throws(HoldfastError)
         -> (fate: WriteFate, lost: LostRow?)
     {
@@ -29,15 +30,17 @@ extension StoreView {
         let log = retainedChanges().departures[row.number] ?? DepartureLog()
         let logged = log.reason(at: position).map(WriteFate.init)
         let rows = try lostRows(at: position, of: region, row)
-        // A range that was dropped for a limit also spans any gaps within it, so the gaps' own rows take precedence.
+        // Several rows of `lost` can cover one position, because a range that was dropped to meet a limit includes
+        // earlier gaps within it. The more specific row of a discard or removal takes precedence.
         if let lost = rows.first(where: { $0.row.reason == .discarded }) ?? rows.first(where: \.row.isRemoval) {
-            // A parked entry that is no longer a dead letter and was not discarded must have been requeued.
+            // The entry became a dead letter. It is not one now and was not discarded, so it must have been retried.
             return lost.row.reason == .parked
                 ? (.retried, nil) : (WriteFate(rawValue: lost.row.reason.name) ?? .uncertain, lost.row)
         }
         if let logged, logged != .uncertain { return (logged, nil) }
         if let lost = rows.last {
-            // A recovery can record entries as missing without knowing their positions.
+            // A recovery can record fewer missing entries than its range has positions. It is then unknown whether this
+            // position was one of them.
             let isVague = lost.row.reason == .missing && lost.row.entries <= lost.place.last - lost.place.first
             return isVague ? (.uncertain, nil) : (WriteFate(rawValue: lost.row.reason.name) ?? .uncertain, lost.row)
         }
@@ -45,7 +48,7 @@ extension StoreView {
         return (isComplete && logged == nil ? .delivered : .uncertain, nil)
     }
 
-    /// The fate of a write that is neither queued nor a dead letter.
+    /// Returns what became of the write with this identity, which must be neither queued nor a dead letter.
     package func fate(of identity: WriteIdentity, _ row: RegionRow) throws(HoldfastError) -> WriteFate {
         let log = retainedChanges().departures[row.number] ?? DepartureLog()
         let logged = log.reason(of: identity).map(WriteFate.init)
@@ -53,12 +56,13 @@ extension StoreView {
         let seen = try seen(identity.origin, in: row)
         let number = SeenRanges.Number(identity)
         guard seen.contains(number) else { return seen.isForgotten(number) ? .forgotten : .neverQueued }
-        // The identities in a damaged block are unknown.
+        // The write was certainly delivered only if the log of undelivered writes lists every drained or dropped one,
+        // and no entry was lost, because the identities in a damaged block are unknown.
         let isComplete = log.identityCount == row.counters.drained &+ row.counters.dropped && row.counters.lost == 0
         return isComplete && logged == nil ? .delivered : .uncertain
     }
 
-    /// The incarnations of an origin from which a queue remembers a write with `sequence`.
+    /// Returns the incarnations of `origin` for which the queue's deduplication window contains the number `sequence`.
     package func incarnations(of origin: RegionID, with sequence: UInt64, _ row: RegionRow) throws(HoldfastError)
         -> [UInt64]
     {

@@ -35,7 +35,8 @@ extension MetricName {
 }
 
 extension RegionStatus {
-    /// The samples of a gauge about the failover, each with its labels; none for another metric.
+    /// Returns this region's labelled samples for the gauge `regionState` or `awaitsReadmission`; empty for any other
+    /// metric.
     package func samples(_ name: MetricName) -> [([(String, String)], MetricValue)] {
         let region = ("region", region.rawValue)
         return switch name {
@@ -56,18 +57,19 @@ extension RegionStatus {
     }
 }
 
-/// The gauges of one store's queues, which the controller reports at each tick.
+/// The gauges of one store's queues, which the controller updates in each round of its periodic work (`tick`).
 package struct QueueGauges: Sendable {
     private let growth = Lock(QueueGrowth())
 
     package init() {}
 
-    /// Reports how full all queues together are by the total limits; nil without such limits.
+    /// Reports the fraction of the store-wide limits that all queues together use; nil means no limits, and is reported
+    /// as 0.
     package func report(total use: Double?) {
         Gauge(label: MetricName.totalLimitRatio.rawValue).record(use ?? 0)
     }
 
-    /// Reports one queue.
+    /// Updates all gauges of one queue from its statistics.
     package func report(_ queue: QueueStatistics, now: Timestamp) {
         for name in MetricName.allCases {
             if let value = name.value(of: queue, now: now) { name.gauge(queue.region).record(value.number) }

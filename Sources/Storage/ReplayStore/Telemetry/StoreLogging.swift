@@ -19,9 +19,10 @@ extension Logger {
         }
     }
 
-    /// Logs calls that queued nothing because all their writes were duplicates of writes that have left the queue.
+    /// Logs a warning for each append that queued nothing because all its writes were duplicates of writes that have
+    /// left the queue.
     ///
-    /// Such a call is either a late retry or contains new writes with reused identities, which the region will never
+    /// Such an append is either a late retry or contains new writes with reused identities, which the region will never
     /// receive.
     func departed(_ identities: [WriteIdentity], of region: RegionID) {
         for identity in identities {

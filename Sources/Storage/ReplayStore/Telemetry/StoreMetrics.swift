@@ -19,7 +19,7 @@ package enum MetricName: String, CaseIterable, Sendable {
     case discardedWrites = "holdfast_discarded_writes_total"
     case lostWrites = "holdfast_lost_writes_total"
     case refusedCalls = "holdfast_refused_calls_total"
-    // The writer.
+    // The store's write transactions.
     case commits = "holdfast_commits_total"
     case transactionSeconds = "holdfast_transaction_seconds"
     case syncSeconds = "holdfast_sync_seconds"
@@ -35,12 +35,12 @@ package enum MetricName: String, CaseIterable, Sendable {
     case deadLetters = "holdfast_dead_letters"
     case needsResync = "holdfast_needs_resync"
     case paused = "holdfast_paused"
-    // The failover, for each region.
+    // The failover state of each region.
     case regionState = "holdfast_region_state"
     case awaitsReadmission = "holdfast_awaits_readmission"
-    // All queues together.
+    // The usage of the limits on all queues together.
     case totalLimitRatio = "holdfast_total_limit_ratio"
-    // The replay, for each region.
+    // The delivery of each region's queue.
     case sentWrites = "holdfast_replay_sent_writes_total"
     case redeliveredWrites = "holdfast_replay_redelivered_writes_total"
     case failedSends = "holdfast_replay_failed_sends_total"
@@ -78,7 +78,8 @@ struct StoreMetrics: Sendable {
         var retried: UInt64 = 0
         var discarded: UInt64 = 0
         var lost: [Lost] = []
-        /// The first identity of each call that consisted only of duplicates whose originals have left the queue.
+        /// For each append that had only duplicates of writes that have left the queue, the identity of its first
+        /// write.
         var departed: [WriteIdentity] = []
 
         mutating func accept(_ writes: Int, bytes: Int) {
@@ -111,8 +112,8 @@ struct StoreMetrics: Sendable {
 
     /// Reports a transaction that has become durable.
     ///
-    /// `nanoseconds`: How long the transaction took.
-    /// `syncNanoseconds`: How much of this the commit took, with its sync.
+    /// `nanoseconds`: The duration of the whole transaction.
+    /// `syncNanoseconds`: The part of that duration that was spent on the commit, including its sync.
     func committed(calls count: Int, nanoseconds: UInt64, syncNanoseconds: UInt64) {
         commits.increment()
         calls.record(count)
@@ -172,7 +173,7 @@ package struct ReplayMetrics: Sendable {
         toDrained = MetricName.secondsToDrained.gauge(region)
     }
 
-    /// Counts the entries of a send that begins.
+    /// Counts the `entries` of a batch that is about to be sent, of which `repeated` have been sent before.
     package func sending(_ entries: Int, repeated: UInt64) {
         sent.increment(by: entries)
         if repeated > 0 { redelivered.increment(by: Int64(clamping: repeated)) }
@@ -184,9 +185,10 @@ package struct ReplayMetrics: Sendable {
     /// Counts a failed send.
     package func failed() { failures.increment() }
 
-    /// Reports the current speed of the replay, and the estimated time to drain the queue at its recent speed.
+    /// Reports the replay's current rate limit and batch size, and the estimated time to empty the queue at its recent
+    /// speed.
     ///
-    /// `rate`: Entries per second; nil for no limit, which is reported as 0.
+    /// `rate`: The rate limit in entries per second; nil for no limit, which is reported as 0.
     package func pace(rate current: Double?, batch entries: Int, secondsToDrained: Double?) {
         batch.record(entries)
         rate.record(current ?? 0)
