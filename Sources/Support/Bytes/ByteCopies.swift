@@ -1,6 +1,7 @@
-// Unsafe: each copy is one instruction or one memcpy, within bounds that were checked before. Safe copies byte by byte,
-// with a check for each, took 1.5 (adding a number) to 2.2 (copying an array) times as many instructions, measured with
-// callgrind. The standard library's OutputSpan also adds only one byte at a time.
+// Unsafe: each copy is one instruction or one memcpy, within bounds that were checked before. Safe code copies byte by
+// byte, with a bounds check for each. Measured with callgrind, that takes 1.5 times as many instructions to append a
+// number, and 2.2 times as many to copy an array. The standard library's OutputSpan also appends only one byte at a
+// time.
 
 private import Glibc
 
@@ -81,7 +82,7 @@ extension OutputSpan where Element == UInt8 {
         unsafe add(bytes.count) { unsafe $0.copy(bytes) }
     }
 
-    /// Adds copies of `count` arrays, one after the other; the span must have room for them.
+    /// Appends `array(0)` to `array(count - 1)`, one after the other; the span must have room for them.
     @inlinable @inline(__always)
     @_lifetime(self: copy self)
     package mutating func append(copying count: Int, _ array: (Int) -> [UInt8]) {
@@ -116,11 +117,12 @@ extension OutputSpan where Element == UInt8 {
         unsafe add(value.bitWidth / 8) { unsafe $0.storeBytes(of: value.bigEndian, as: type(of: value)) }
     }
 
-    /// Adds `size` bytes, which `write` must initialize.
+    /// Appends `size` bytes, which `write` must initialise through the pointer that it is given.
     @inlinable @inline(__always)
     @_lifetime(self: copy self)
     mutating func add(_ size: Int, _ write: (UnsafeMutableRawPointer) -> Void) {
-        // The standard library checks the new count in the same way, so the compiler keeps only one of the checks.
+        // This bounds check has the same form as the standard library's own check of the new count, so the compiler
+        // merges the two.
         let end = count &+ size
         precondition(0 <= end && end <= capacity, "\(size) bytes where \(freeCapacity) have room")
         unsafe withUnsafeMutableBufferPointer { buffer, count in

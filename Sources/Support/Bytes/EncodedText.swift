@@ -12,11 +12,11 @@ package func base64Text(_ bytes: [UInt8]) -> String {
 extension [UInt8] {
     /// Adds the bytes in base64, with padding.
     package mutating func append(base64 bytes: Span<UInt8>) {
-        // If there is nothing to add to an empty array, the standard library writes to memory that all empty arrays
-        // share, which the thread sanitizer reports.
+        // Return early for empty input. Appending nothing to an empty array makes the standard library write to the
+        // storage that all empty arrays share, which the thread sanitizer reports as a data race.
         guard !bytes.isEmpty else { return }
         let digits = base64Digits
-        /// The four digits of 24 bits, as one number.
+        /// Encodes 24 bits as four base64 characters, packed into one number with the first in the highest byte.
         @inline(__always) func text(_ bits: UInt32) -> UInt32 {
             UInt32(digits[Int(bits >> 18 & 63)]) << 24 | UInt32(digits[Int(bits >> 12 & 63)]) << 16
                 | UInt32(digits[Int(bits >> 6 & 63)]) << 8 | UInt32(digits[Int(bits & 63)])

@@ -1,14 +1,15 @@
-// Unsafe: the sizes are checked once for all records. With a check for each string, the loop without the hashes took
-// twice as many instructions, measured with callgrind.
+// Unsafe: the bounds are checked once for all records. With a bounds check for each key and value, the loop took twice
+// as many instructions, not counting the hashing (measured with callgrind).
 
 private import CXXHash
 
 extension OutputSpan<UInt8> {
     /// Extends a hash chain by one record for each key and value, in order, and returns the last hash.
     ///
-    /// The output must already contain the record header. All records share it, except for two fields: the first 16
-    /// bytes hold the hash of the previous record, and the record's number is at `offset`. The key and the value follow
-    /// the header, each with a 4-byte length prefix.
+    /// This output span is the scratch buffer in which each record is built, and must already contain the record
+    /// header. All records share that header, except for two fields: the first 16 bytes hold the hash of the previous
+    /// record, and the record's number is at `offset`. The key and the value follow the header, each with a 4-byte
+    /// length prefix.
     ///
     /// The output must have room for all keys and values together.
     @_lifetime(self: copy self)
@@ -57,7 +58,7 @@ extension OutputSpan<UInt8> {
 extension StringRanges {
     fileprivate func areIn(_ content: Span<UInt8>) -> Bool { start >= 0 && start <= content.count - size }
 
-    /// Returns the size of a string, and advances `end` from the end of the previous string to the end of this one.
+    /// Returns the size of the string at `index`, and advances `end` from the previous string's end to this one's.
     @inline(__always) fileprivate func size(_ index: Int, after end: inout UInt32) -> UInt32 {
         guard !ends.isEmpty else { return each }
         let before = end

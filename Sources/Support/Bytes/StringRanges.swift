@@ -4,9 +4,9 @@
     package let count: Int
     /// The offset of the first string in the span.
     @usableFromInline package var start = 0
-    /// The size of each string, if all have the same size.
+    /// The size of each string in bytes if all have the same size; unused if `ends` is not empty.
     @usableFromInline let each: UInt32
-    /// The end of each string, relative to the start, if their sizes differ; empty otherwise.
+    /// The offset from `start` at which each string ends; empty if `each` gives the size of all strings.
     @usableFromInline let ends: [UInt32]
 
     /// Describes `count` strings of the same size.

@@ -21,7 +21,7 @@ public import CXXHash
 
 /// A 128-bit hash; its bytes are the high half, then the low half, each big-endian (XXH's canonical form).
 @usableFromInline package struct Hash128: Sendable, Hashable {
-    // The C function returns the halves in this order.
+    // `low` is declared before `high` to match the order in which the C function returns the halves.
     @usableFromInline package var low: UInt64
     @usableFromInline package var high: UInt64
 

@@ -1,4 +1,4 @@
-// Unsafe: libcurl's share handle is a pointer. Each transfer retains its pool, so the handle is freed after them.
+// Unsafe: libcurl's share handle is a pointer. Each transfer retains its pool, so the handle outlives all transfers.
 
 private import CCurl
 
@@ -8,10 +8,10 @@ private import CCurl
 /// connection, and it has no call to close a single connection. So the client discards the whole pool after a failure.
 /// The connections are closed when their last transfer ends, and the next request resolves the name again.
 ///
-/// Only the client's thread uses it.
+/// Only the thread of `CurlClient` uses a pool.
 @safe final class ConnectionPool {
-    /// Consecutive error responses after which the pool is discarded, because the name may resolve to another server by
-    /// now.
+    /// The number of consecutive error responses after which the pool is discarded, because the host name may resolve
+    /// to another server by now.
     private static let errorsMax = 3
 
     let handle: OpaquePointer

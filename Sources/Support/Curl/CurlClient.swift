@@ -20,15 +20,15 @@ private import Platform
         let caller: CheckedContinuation<Result<CurlResponse, CurlError>, Never>
     }
 
-    /// Each of 256 regions can have a connection for writes and one for probes.
+    /// The maximum number of idle connections to keep open: one for writes and one for probes to each of 256 regions.
     private static let idleConnectionsMax = 512
     /// The client of this process; the first request starts it.
     private static let shared = Lock<CurlClient?>(nil)
 
     private let handle: OpaquePointer
-    /// The calls that the thread has not begun yet.
+    /// The submitted requests that the client's thread has not handed to libcurl yet.
     private let waiting = Lock<[Call]>([])
-    /// The connections, by ``CurlRequest/origin``.
+    /// The connection pool for each server, keyed by ``CurlRequest/origin``.
     private var pools: [Substring: ConnectionPool] = [:]
 
     /// Sends a request, and returns the response; cancelling the task aborts the request immediately.
@@ -58,7 +58,8 @@ private import Platform
         }
         unsafe self.handle = handle
         unsafe holdfast_curl_keep_connections(handle, Self.idleConnectionsMax)
-        // Without free file descriptors, libcurl returns a handle whose thread nobody could wake.
+        // Test the wake-up now. If no file descriptors are free, libcurl still returns a handle, but
+        // `curl_multi_wakeup` fails on it, so the client's thread could never be woken for new requests.
         guard unsafe curl_multi_wakeup(handle) == 0 else { throw CurlError(reason: "too many files are open") }
         do {
             try startThread(name: "holdfast-http") { self.run() }
@@ -92,7 +93,7 @@ private import Platform
         }
     }
 
-    /// Gives a call to libcurl; returns nil if it has failed already.
+    /// Starts a request in libcurl; if that fails or the request is cancelled, resumes its caller and returns nil.
     private func begin(_ call: Call) -> (call: Call, transfer: Transfer)? {
         do throws(CurlError) {
             guard !call.isCancelled.withLock({ $0 }) else { throw CurlError(reason: "cancelled") }

@@ -11,7 +11,7 @@ package struct CurlRequest: Sendable {
     let body: [UInt8]?
     /// The response timeout, measured from the last byte that was sent; nil for no limit.
     package var silenceSecondsMax: UInt64?
-    /// The size limit for a response body that the caller needs in full; nil to read only its beginning.
+    /// The size limit for a response body that the caller needs in full; nil to read at most the first 64 KiB.
     package var wholeBodyBytesMax: Int?
     /// Receives the body of a response with status 200 in pieces, and returns false to end the transfer.
     package var download: (@Sendable ([UInt8]) -> Bool)?
@@ -43,7 +43,7 @@ package struct CurlResponse: Sendable {
     package internal(set) var headers: [String: String] = [:]
     /// The body; without ``CurlRequest/wholeBodyBytesMax``, at most 64 KiB of it that arrived within five seconds.
     package internal(set) var body: [UInt8] = []
-    /// Whether the request failed or was cancelled while the body arrived.
+    /// Whether the body is incomplete, because the transfer failed or was cancelled after the headers had arrived.
     package internal(set) var isBroken = false
 
     /// Parses a header as a date, in seconds since 1970 UTC; nil if it is missing or invalid.

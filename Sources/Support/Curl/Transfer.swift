@@ -1,11 +1,12 @@
-// Unsafe: libcurl keeps pointers to the transfer, its headers and its error text. `deinit` frees the handle first.
+// Unsafe: libcurl keeps pointers to the transfer, its headers and its error text. `deinit` frees libcurl's handle
+// before the memory to which those point.
 
 private import CCurl
 private import Platform
 
 /// A request in flight, and the part of its response that has arrived.
 ///
-/// Only the client's thread uses it.
+/// Only the thread of `CurlClient` uses a transfer.
 @safe final class Transfer {
     static let noMemory = CurlError(reason: "libcurl has no memory for the request")
 
@@ -30,7 +31,9 @@ private import Platform
     private let errorText: UnsafeMutablePointer<CChar>
     private var answer = CurlResponse()
     private var headBytes = 0
-    /// When the response headers were complete, or when data last arrived if the whole body is needed; nil before that.
+    /// The monotonic time from which the body's timeout is measured; nil until the response headers are complete.
+    ///
+    /// It is when the headers were complete or, if the caller needs the whole body, when data last arrived.
     private var respondedNanoseconds: UInt64?
     private var isBodyTooLong = false
 
@@ -53,7 +56,7 @@ private import Platform
         unsafe errorText.deallocate()
     }
 
-    /// The result; nil while the transfer is still in progress.
+    /// Returns the response or the error if the transfer has ended, timed out or been cancelled; nil while it runs.
     func result(isCancelled: Bool) -> Result<CurlResponse, CurlError>? {
         let now = System.monotonicNanoseconds
         if let respondedNanoseconds {
@@ -103,8 +106,8 @@ private import Platform
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_CONNECTTIMEOUT, Self.connectSecondsMax))
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_FRESH_CONNECT, request.needsNewConnection ? 1 : 0))
         try check(unsafe holdfast_curl_set_number(handle, CURLOPT_NOSIGNAL, 1))
-        // Without this, aborting a request blocks on its DNS lookup, which stalls all other requests. Versions before
-        // 7.87 reject the option.
+        // Without `CURLOPT_QUICK_EXIT`, aborting a request blocks on its DNS lookup, which stalls all other requests.
+        // The result is ignored, because libcurl before 7.87 rejects the option.
         unsafe holdfast_curl_set_number(handle, CURLOPT_QUICK_EXIT, 1)
     }
 
@@ -170,7 +173,7 @@ private import Platform
             answer.headers[line[..<colon].lowercased()] = words.joined(separator: " ")
         } else if line == "\r\n" || line == "\n" {
             answer.status = unsafe holdfast_curl_status(handle)
-            // The final response follows an interim one, such as 100 or 103.
+            // Discard the headers of an interim response, such as 100 or 103, because the final response follows it.
             if answer.status < 200 { answer.headers = [:] } else { respondedNanoseconds = System.monotonicNanoseconds }
         }
         return bytes.count
@@ -178,7 +181,7 @@ private import Platform
 
     /// Handles a chunk of the body; returns the number of bytes consumed.
     private func takeBody(_ bytes: [UInt8]) -> Int {
-        // A body that is needed in full has no overall deadline, only a stall timeout.
+        // Restart the timeout with each chunk: a body that is needed in full has no overall deadline.
         if wholeBodyBytesMax != nil { respondedNanoseconds = System.monotonicNanoseconds }
         if let download, answer.status == 200 { return download(bytes) ? bytes.count : 0 }
         let taken = bytes.prefix((wholeBodyBytesMax ?? Self.bodyBytesMax) - answer.body.count)

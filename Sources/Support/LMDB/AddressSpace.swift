@@ -9,7 +9,7 @@ private import Platform
 package struct AddressSpace: Sendable {
     /// The map size that stands for "as large as is reasonable": 4 TiB.
     package static let defaultMapBytes = 4 << 40
-    /// The smallest share, so that a store is usable even if the address space is tight: 16 MiB.
+    /// The minimum share of the address space for one map, 16 MiB, so that a store is usable even if space is tight.
     static let shareBytesMin = 16 << 20
 
     package var totalBytes: Int
@@ -21,7 +21,7 @@ package struct AddressSpace: Sendable {
         (self.totalBytes, self.usedBytes, self.maps) = (totalBytes, usedBytes, maps)
     }
 
-    /// The size of the next map, which always covers its file; nil if it would take space that is kept for the heap.
+    /// The size in bytes to grant to a new map, at least `fileBytes`; nil if it would use the heap's address space.
     ///
     /// A size that the caller has chosen is granted if it takes at most half of the available space. Otherwise, the
     /// first map gets up to half of that space, the second a quarter, and so on down to 1/1024. In 128 TiB, that is
@@ -47,8 +47,8 @@ final class MapReservation: Sendable {
 
     /// Reserves space as ``AddressSpace/mapSize(wanted:fileBytes:)`` decides; nil if there is not enough.
     init?(wanted: Int, fileBytes: Int) {
-        // Under `ulimit -v`, everything that the process has mapped counts. Without a limit, only our maps do: other
-        // mappings are negligible, except for the shadow memory of a sanitizer, which says nothing about the heap.
+        // Under `ulimit -v`, all mappings of the process count as used. Without a limit, only LMDB's maps count: other
+        // mappings are negligible, except for a sanitizer's shadow memory, which is huge but is not part of the heap.
         let limit = VirtualMemory.limitBytes
         let mapped = limit == nil ? 0 : VirtualMemory.mappedBytes
         let bytes = Self.granted.withLock { granted -> Int? in

@@ -76,7 +76,7 @@ private import Glibc
                 try check("mdb_env_open", unsafe mdb_env_open(pointer, path, flags, 0o600))
                 var info = unsafe MDB_envinfo()
                 try check("mdb_env_info", unsafe mdb_env_info(pointer, &info))
-                // LMDB sets this flag on its other descriptors itself.
+                // Set close-on-exec on the data file's descriptor. LMDB sets it only on its other descriptors.
                 var descriptor: CInt = -1
                 try check("mdb_env_get_fd", unsafe mdb_env_get_fd(pointer, &descriptor))
                 _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
@@ -89,7 +89,8 @@ private import Glibc
             } catch {
                 // An environment that failed to open must be closed, and the next attempt needs a new one.
                 unsafe mdb_env_close(pointer)
-                // `mmap` fails with `ENOMEM` if no gap is large enough, as under a sanitizer.
+                // `mmap` fails with `ENOMEM` if the address space has no gap that is large enough, as happens under a
+                // sanitizer. In that case, retry with half the map size.
                 guard error.status == ENOMEM else { throw error }
                 wanted = AddressSpace.roundedDown(min(wanted, reservation.bytes) / 2)
                 guard wanted >= AddressSpace.shareBytesMin else { throw .noAddressSpace }
@@ -157,7 +158,7 @@ private import Glibc
         return Int(stat.ms_psize)
     }
 
-    /// The end of the last page that was ever used, which is the minimum size of the file.
+    /// The offset in bytes at which the last page ever used ends, which is the minimum size of the data file.
     package func usedBytes() throws(LMDBError) -> Int64 {
         Int64(try information().lastPage + 1) * Int64(try pageSize())
     }

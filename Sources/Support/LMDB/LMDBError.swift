@@ -17,8 +17,9 @@ package struct LMDBError: Error, Sendable, Hashable, CustomStringConvertible {
     package static var noAddressSpace: Self { Self(call: "mmap", status: ENOMEM) }
     /// Whether the file is damaged.
     ///
-    /// This includes `MDB_BAD_TXN`. All other failures of a transaction are reported by the call that fails, which also
-    /// ends the transaction. Only `mdb_cursor_open` does not report an unusable root of a database.
+    /// This includes `MDB_BAD_TXN`, which means that an earlier operation of the transaction failed. Every other
+    /// failure is reported by the failing call and ends the transaction, so this status can only follow an
+    /// `mdb_cursor_open` that met a damaged root page without reporting it.
     package var isDamage: Bool {
         [MDB_CORRUPTED, MDB_PAGE_NOTFOUND, MDB_INVALID, MDB_VERSION_MISMATCH, MDB_BAD_TXN].contains(status)
     }

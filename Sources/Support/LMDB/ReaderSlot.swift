@@ -57,7 +57,9 @@ package final class ReaderSlot: Sendable {
         close(descriptor)
     }
 
-    /// Sets the commit to protect, which must have been the newest one at some time since this object was created.
+    /// Pins the snapshot of the commit with the ID `transaction`, so that writers do not reuse its pages.
+    ///
+    /// That commit must have been the newest one at some time since this object was created.
     package func hold(_ transaction: UInt64) { table.hold(place, transaction) }
 
     /// Claims an unused pseudo-PID by locking its byte in the lock file.

@@ -11,7 +11,7 @@ private import Glibc
     private let address: UInt
     private let path: String
 
-    /// More than the size of a table with 126 readers.
+    /// The number of bytes to map, which exceeds the size of a lock file with 126 reader slots.
     private static let bytesMax = 64 << 10
 
     private var memory: UnsafeMutableRawPointer {
@@ -58,17 +58,16 @@ private import Glibc
         return holdfast_readers_size(min(Int64(status.st_size), Int64(Self.bytesMax)))
     }
 
-    /// Makes readers and writers continue from the newest commit of the data file, even if the table was created for
-    /// another file.
+    /// Sets the lock file's last transaction ID to `newest`, the ID of the data file's newest commit.
     ///
-    /// Call it with the data file open for writing, before the first transaction. The numbers differ if the data file
+    /// Call it with the data file open for writing, before the first transaction. The two IDs differ if the data file
     /// was replaced while a reader was open, or if a writer was killed between its commit and the update of this table.
     func align(newest: UInt64) {
         let size = size
         if size > 0 { unsafe holdfast_readers_align(memory, size, newest) }
     }
 
-    /// Takes a slot for a PID; returns nil if none is free.
+    /// Takes a reader slot for a PID, and returns the slot's index; nil if no slot is free.
     func enter(_ process: Int32) throws(LMDBError) -> CInt? {
         let index = unsafe holdfast_readers_enter(memory, size, process)
         if index == -EAGAIN { return nil }

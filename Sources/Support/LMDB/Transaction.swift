@@ -58,7 +58,7 @@ package struct Database: Sendable, Hashable {
         return Database(handle: handle)
     }
 
-    /// The number of pairs in a database.
+    /// The number of key-value pairs in a database.
     package func count(_ database: Database) throws(LMDBError) -> Int {
         Int(try statistics(database).ms_entries)
     }
@@ -82,7 +82,7 @@ package struct Database: Sendable, Hashable {
         var pages = 0
         var found = try cursor.first()
         while found {
-            // A row of the free list has a count, and that many page numbers, as native integers.
+            // Each value in the free list is a count followed by that many page numbers, all native integers.
             pages += cursor.value.count / MemoryLayout<Int>.size - 1
             found = try cursor.next()
         }
@@ -103,7 +103,8 @@ package struct Database: Sendable, Hashable {
 
     /// Stores a pair, and replaces an existing value of the key.
     ///
-    /// - Throws: `MDB_CORRUPTED` if the existing value refers to pages of other data. Nothing has changed then.
+    /// - Throws: `MDB_CORRUPTED` if the existing value's overflow header claims pages of other data. Nothing has
+    ///   changed then.
     package mutating func put(_ key: [UInt8], _ value: Span<UInt8>, in database: Database) throws(LMDBError) {
         if let cursor = try unsafe verifiedPair(key, in: database) {
             defer { unsafe mdb_cursor_close(cursor.pointer) }
@@ -127,7 +128,7 @@ package struct Database: Sendable, Hashable {
         )
     }
 
-    /// Adds a pair at the end; `fill` writes its `size` bytes directly into LMDB's memory.
+    /// Appends a key-value pair after the database's last key; `fill` writes the value's `size` bytes in place.
     ///
     /// - Throws: `MDB_KEYEXIST` if the key is not greater than all others. Nothing has changed then.
     package mutating func append(
@@ -166,9 +167,9 @@ package struct Database: Sendable, Hashable {
         }
     }
 
-    /// Removes a pair; returns whether it existed.
+    /// Removes a key and its value; returns whether the key existed.
     ///
-    /// - Throws: `MDB_CORRUPTED` if its value refers to pages of other data. Nothing has changed then.
+    /// - Throws: `MDB_CORRUPTED` if the value's overflow header claims pages of other data. Nothing has changed then.
     @discardableResult
     package mutating func delete(_ key: [UInt8], in database: Database) throws(LMDBError) -> Bool {
         guard let cursor = try unsafe verifiedPair(key, in: database) else { return false }
@@ -196,7 +197,7 @@ package struct Database: Sendable, Hashable {
         try check("mdb_cursor_del", unsafe mdb_cursor_del(cursor, 0))
     }
 
-    /// Removes all pairs, in a time that depends on the number of pages, not of pairs.
+    /// Removes all key-value pairs of a database, in time proportional to its number of pages, not of pairs.
     ///
     /// - Throws: `MDB_CORRUPTED` if a value refers to pages of other data. Nothing has changed then.
     package mutating func empty(_ database: Database) throws(LMDBError) {
@@ -232,9 +233,9 @@ package struct Database: Sendable, Hashable {
         return key.indices.map { key[$0] }
     }
 
-    /// Whether the database has a key.
+    /// Whether the database contains `key`; this also verifies that its value can safely be replaced or removed.
     ///
-    /// - Throws: `MDB_CORRUPTED` if its value refers to pages of other data, so that it cannot be replaced or removed.
+    /// - Throws: `MDB_CORRUPTED` if the value's overflow header claims pages of other data.
     package func hasOwnPair(_ key: [UInt8], in database: Database) throws(LMDBError) -> Bool {
         guard let cursor = try unsafe verifiedPair(key, in: database) else { return false }
         unsafe mdb_cursor_close(cursor.pointer)
@@ -275,7 +276,7 @@ package struct Database: Sendable, Hashable {
         return unsafe _overrideLifetime(Cursor(cursor), borrowing: self)
     }
 
-    /// The caller must close the cursor.
+    /// Opens a raw LMDB cursor, which the caller must close.
     @inline(__always) private func openCursor(_ database: Database) throws(LMDBError) -> OpaquePointer {
         var cursor: OpaquePointer?
         try check("mdb_cursor_open", unsafe mdb_cursor_open(pointer, database.handle, &cursor))
@@ -299,7 +300,7 @@ package struct Database: Sendable, Hashable {
 
     deinit { unsafe mdb_cursor_close(pointer) }
 
-    /// Moves to the first pair; this and the calls below return false if no such pair exists.
+    /// Moves to the first key-value pair; like the other moves below, it returns false if no such pair exists.
     package mutating func first() throws(LMDBError) -> Bool { try move(MDB_FIRST) }
     /// Moves to the last pair.
     package mutating func last() throws(LMDBError) -> Bool { try move(MDB_LAST) }
@@ -328,7 +329,7 @@ package struct Database: Sendable, Hashable {
     /// Throws the error with which ``Transaction/delete(_:in:)`` would refuse to remove this pair.
     package func verifyPages(pageSize: Int) throws(LMDBError) { _ = try run(pageSize: pageSize) }
 
-    /// Checks the first page of a large value; see `Pair`.
+    /// Checks the overflow header of the current value, as `Pair.run` does; nil if the value is in its leaf page.
     fileprivate func run(pageSize: Int) throws(LMDBError) -> Run? {
         try unsafe Pair(status: MDB_SUCCESS, key: currentKey, value: currentValue).run(pageSize: pageSize)
     }
@@ -344,7 +345,7 @@ package struct Database: Sendable, Hashable {
     }
 }
 
-/// The result of `mdb_cursor_get`; an empty pair if it found none.
+/// The status, key and value that `mdb_cursor_get` returned; the key and value are empty if it found nothing.
 @unsafe private struct Pair {
     var status: CInt
     var key: MDB_val
@@ -360,8 +361,8 @@ package struct Database: Sendable, Hashable {
     /// - Throws: `MDB_CORRUPTED` if the header describes pages that do not belong to the value.
     func run(pageSize: Int) throws(LMDBError) -> Run? {
         guard let key = unsafe key.mv_data, let value = unsafe value.mv_data else { return nil }
-        // The layout of a node: the value's length (4 bytes), flags (2), the key's length (2), the key, and the value
-        // or its page.
+        // The layout of an LMDB leaf node: the value's length (4 bytes), flags (2), the key's length (2), the key, and
+        // then the value or, if flag bit 0 is set, the number of its first overflow page.
         guard unsafe key.loadUnaligned(fromByteOffset: -4, as: UInt16.self) & 1 != 0 else { return nil }
         let page = unsafe key.loadUnaligned(fromByteOffset: self.key.mv_size, as: UInt64.self)
         let header = unsafe value - 16
@@ -370,7 +371,7 @@ package struct Database: Sendable, Hashable {
         let pages = unsafe header.loadUnaligned(fromByteOffset: 12, as: UInt32.self)
         let needed = unsafe (16 + self.value.mv_size + pageSize - 1) / pageSize
         if number == page, pages == needed, flags & 0x0F == 4 { return .exact }
-        // With a count of zero pages, LMDB frees nothing.
+        // A wrong header is harmless only if it makes LMDB free no pages, or only some of this value's own pages.
         guard pages == 0 || number == page && pages < needed else {
             throw LMDBError(call: "the pages of a large value", status: MDB_CORRUPTED)
         }
@@ -378,7 +379,7 @@ package struct Database: Sendable, Hashable {
     }
 }
 
-/// The result of checking the header of a large value.
+/// The result of checking the header of a value that is stored in a run of consecutive overflow pages.
 private enum Run {
     /// The header is correct.
     case exact

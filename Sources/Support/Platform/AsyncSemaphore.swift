@@ -3,9 +3,10 @@ package final class AsyncSemaphore: Sendable {
     private struct State {
         var free: Int
         var tickets: UInt64 = 0
-        /// The waiting tasks by ticket; served and cancelled ones are removed.
+        /// The waiting tasks, keyed by a ticket number that identifies each wait; served and cancelled ones are
+        /// removed.
         var waiting: [UInt64: CheckedContinuation<Void, any Error>] = [:]
-        /// The tickets in order, starting at `first`.
+        /// The ticket numbers in arrival order; those before the index `first` have already been dequeued.
         var order: [UInt64] = []
         var first = 0
 

@@ -14,7 +14,7 @@ private import Glibc
 
     /// The process ID.
     package let process: Int32
-    /// Becomes readable when the process ends; nil if the kernel does not support such descriptors.
+    /// A pidfd, which becomes readable when the process ends; nil if the kernel does not support pidfds.
     let ended: File?
     private let isGroup: Bool
     private let ending = Lock<Ending?>(nil)
@@ -50,9 +50,9 @@ private import Glibc
             unsafe posix_spawn_file_actions_destroy(&actions)
             unsafe posix_spawnattr_destroy(&attributes)
         }
-        // A process that ignores SIGCHLD cannot wait for its children.
+        // Restore the default action for SIGCHLD, because a process that ignores it cannot wait for its children.
         _ = signal(SIGCHLD, SIG_DFL)
-        // If these calls fail for lack of memory, `posix_spawn` fails too.
+        // The results of the following set-up calls are ignored: if memory is exhausted, `posix_spawn` fails too.
         let streams = [standardInput, standardOutput, standardError]
         for (number, stream) in zip(CInt(0)..., streams) {
             guard let stream else { continue }
@@ -61,7 +61,8 @@ private import Glibc
         unsafe posix_spawn_file_actions_addclosefrom_np(&actions, 3)
         var none = signalSet([])
         unsafe posix_spawnattr_setsigmask(&attributes, &none)
-        // A shell's pipelines need the last two signals, which `System.ignoreSignals` makes this process ignore.
+        // Restore the default signal actions in the child. `System.ignoreSignals` makes this process ignore SIGPIPE and
+        // SIGXFSZ, but a shell's pipelines need them.
         var usual = signalSet([SIGINT, SIGTERM, SIGPIPE, SIGXFSZ])
         unsafe posix_spawnattr_setsigdefault(&attributes, &usual)
         unsafe posix_spawnattr_setpgroup(&attributes, 0)
@@ -92,7 +93,8 @@ private import Glibc
 
     /// Kills the process with SIGKILL, unless it has ended.
     package func kill() {
-        // The system does not reuse the process ID before `waitpid` has returned it.
+        // This cannot hit an unrelated process: the PID is not reused until `waitpid` has reaped the child, which
+        // happens under the same lock.
         ending.withLock { ending in
             if ending == nil { _ = Glibc.kill(isGroup ? -process : process, SIGKILL) }
         }

@@ -30,7 +30,8 @@ package struct DirectoryEvents: Sendable {
         file = File(adopting: descriptor, path: directory)
         let mask = UInt32(IN_OPEN | IN_CLOSE)
         watch = unsafe inotify_add_watch(descriptor, directory, mask)
-        // The kernel coalesces consecutive identical events. A second watch interleaves its own, which prevents that.
+        // The kernel coalesces consecutive identical events. A second watch, on the `counted` file itself, puts its own
+        // events between those of the directory's watch, which prevents that.
         guard watch >= 0, unsafe inotify_add_watch(descriptor, "\(directory)/\(counted)", mask) >= 0 else { return nil }
     }
 

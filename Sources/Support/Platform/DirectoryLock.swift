@@ -4,34 +4,35 @@ private import Glibc
 ///
 /// The lock is released when the process ends for any reason. So the file can exist without being locked.
 package final class DirectoryLock: Sendable {
-    /// The result of an attempt.
+    /// The result of an attempt to lock the directory.
     package enum Attempt: Sendable {
         /// This process holds the lock.
         case held(DirectoryLock)
         /// Another process holds the lock.
         ///
-        /// `lastWriter` is the file's text, in the format that ``DirectoryLock`` writes.
+        /// `lastWriter` is the first line of the LOCK file, which identifies the last process that locked it
+        /// exclusively.
         case busy(lastWriter: String)
     }
 
     private let lock: FileLock
     /// Whether the directory once had a complete store.
     ///
-    /// If its data file is missing, it has been lost.
+    /// If this is true and the data file is missing, the data file has been lost.
     package let hadStore: Bool
 
     /// Whether the last holder recorded that it closed the store without an error.
     ///
-    /// Otherwise its process was killed, or it failed.
+    /// If it is false, that holder was killed or failed, or there was no earlier holder.
     package let saysClosed: Bool
 
-    /// Whether ``saysClosed`` is true, or no earlier holder is known.
+    /// Whether the last holder closed the store without an error, or the LOCK file names no earlier holder.
     package let wasClosed: Bool
 
-    /// Whether the file did not exist before.
+    /// Whether the LOCK file did not exist before this lock was taken.
     package let isNew: Bool
 
-    /// `before`: The previous text of the file; shared locks do not read it.
+    /// `before`: The previous text of the LOCK file; a shared lock does not read it, and uses the default.
     private init(_ lock: FileLock, before: String = storeLine + closedLine, isNew: Bool = false) {
         self.lock = lock
         hadStore = Self.hasStoreLine(before)
@@ -42,8 +43,9 @@ package final class DirectoryLock: Sendable {
 
     /// Tries to lock `directory`.
     ///
-    /// The lock file is created if it is missing, with the owner of `data`. Only the holder of the lock may remove it.
-    /// A process that was waiting on the removed file then locks the new file of that name.
+    /// A missing LOCK file is created with the same owner as the data file at the path `data`. Only the holder of the
+    /// lock may remove the LOCK file. A process that was waiting on the removed file then locks the new file of that
+    /// name.
     package static func attempt(
         _ directory: String,
         beside data: String,
@@ -96,7 +98,9 @@ package final class DirectoryLock: Sendable {
         return hasStoreLine(String(decoding: text ?? [], as: UTF8.self))
     }
 
-    /// Searches bytes, since a search by characters takes longer than locking the file.
+    /// Whether the LOCK file's text contains `storeLine`, which records that the directory had a complete store.
+    ///
+    /// It compares bytes, because a search by `Character` would take longer than locking the file.
     private static func hasStoreLine(_ text: String) -> Bool {
         let (bytes, line) = (Array(text.utf8), Array(storeLine.utf8))
         return bytes.indices.contains { bytes[$0...].starts(with: line) }
@@ -114,7 +118,7 @@ package final class DirectoryLock: Sendable {
 
     /// Tries to take a shared lock on `directory`, which keeps writers out, but allows other shared locks.
     ///
-    /// If the file does not exist yet, it is created, with the owner of `data`. An existing file is not changed.
+    /// A missing LOCK file is created with the same owner as the file `data`. An existing one is not changed.
     ///
     /// - Returns: Nil if the file does not exist and cannot be created: no writer has used the directory, and none can.
     package static func attemptShared(
@@ -136,7 +140,7 @@ package final class DirectoryLock: Sendable {
         }
     }
 
-    /// The LOCK file's text about the process that has `directory` locked for writing; nil where no process has.
+    /// The LOCK file's description of the process that has `directory` locked exclusively; nil if no process has.
     ///
     /// This takes no lock, and ignores shared locks.
     package static func user(of directory: String) throws(SystemError) -> String? {
@@ -157,7 +161,7 @@ package final class DirectoryLock: Sendable {
         return text.isEmpty ? "unknown" : String(decoding: text, as: UTF8.self)
     }
 
-    /// The text that identifies this process, because the kernel does not report the holder of such a lock.
+    /// The line that identifies this process in the LOCK file, because the kernel does not report a lock's holder.
     private static func ownerLine() -> String {
         // The start time disambiguates reused PIDs, and the boot ID disambiguates reboots.
         let process = (try? File("/proc/self/stat", O_RDONLY).read(atMost: 4096)) ?? []

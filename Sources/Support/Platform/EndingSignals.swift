@@ -14,14 +14,15 @@ extension System {
 
     /// Makes the signal `number` terminate the process from now on, whatever the process is doing.
     package static func letThrough(signal number: CInt) {
-        // For PID 1, as in a container, the kernel ignores signals that have their default action.
+        // The kernel ignores signals with the default action for PID 1, as in a container, so PID 1 needs a handler
+        // that exits.
         let exitAsEnded: @convention(c) (CInt) -> Void = { _exit(128 + $0) }
         _ = signal(number, getpid() == 1 ? exitAsEnded : SIG_DFL)
     }
 
     /// Makes the usual termination signals work even if this process is PID 1 in a container.
     ///
-    /// The exit status is the one that a shell reports for a signal. A handler that is installed later replaces this.
+    /// The exit status is 128 plus the signal's number, as in a shell. Handlers that are installed later take over.
     package static func obeyEndingSignals() {
         guard getpid() == 1 else { return }
         for number in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] where !isIgnored(signal: number) {

@@ -14,27 +14,27 @@ package enum FaultPoint: String, Sendable, CaseIterable {
 
     /// A write transaction has begun.
     case begin
-    /// A value has been put into the transaction.
+    /// A key-value pair has been written in the open transaction.
     case put
-    /// A pair has been removed in the transaction.
+    /// A key-value pair has been removed in the open transaction.
     case delete
-    /// A block has been added to the end of a queue, and the region's row counts it.
+    /// A block has been appended to a queue, and the queue's counters have been updated to include it.
     case blockPut
-    /// A block that has left its queue has been removed.
+    /// A block whose entries have left the queue has been deleted.
     case blockDelete
     /// Small blocks have been replaced by one block, in the transaction.
     case blocksMerge
     /// All blocks of a queue have been removed at once.
     case queueEmpty
-    /// The rows of the received identities have been put.
+    /// The rows that record received write identities, for deduplication, have been written in the transaction.
     case seenRows
-    /// The regions' rows have been put.
+    /// The regions' rows, which hold their queue counters, have been written in the transaction.
     case regionRows
-    /// The superblock has been put.
+    /// The superblock has been written in the transaction.
     case superblock
-    /// The failover machine's rows have been put.
+    /// The rows with the failover machine's state have been written in the transaction.
     case controllerRow
-    /// An event has been put.
+    /// An event of the failover history has been written in the transaction.
     case event
     /// A region's queue has been created.
     case regionAdd
@@ -42,27 +42,27 @@ package enum FaultPoint: String, Sendable, CaseIterable {
     case regionRemove
     /// All changes of the transaction have been made, but not committed.
     case commitBefore
-    /// The transaction has been committed, but the call has not returned.
+    /// The transaction has been committed, but the store operation has not returned to its caller.
     case commitAfter
 
     // MARK: The journal
 
     /// The files of a journal have been created, but the data file does not refer to them yet.
     case journalMake
-    /// A transaction is on the disk as a record, but the call has not returned.
+    /// A transaction is durable as a journal record, but the store operation has not returned to its caller.
     case journalRecord
-    /// The data file has all records, but the journal's files still exist.
+    /// All journal records have been committed to the data file, but the journal's files still exist.
     case journalEnd
 
-    // MARK: Entries leave a queue; not committed yet
+    // MARK: Entries have left a queue, but the transaction is not committed yet
 
     /// Entries have been acknowledged.
     case acknowledge
     /// Entries have been drained.
     case drain
-    /// Entries have been dropped for a limit on entries or bytes, and recorded in the table `lost`.
+    /// Entries have been dropped to meet a limit on entries or bytes, and recorded in the table `lost`.
     case drop
-    /// Entries have been dropped for their age, and recorded in the table `lost`.
+    /// Entries have been dropped because they exceeded the age limit, and recorded in the table `lost`.
     case expire
     /// Entries have been parked as dead letters.
     case park
@@ -70,18 +70,18 @@ package enum FaultPoint: String, Sendable, CaseIterable {
     case retry
     /// Dead letters have been discarded.
     case discard
-    /// An operator's entries have been removed from their queue.
+    /// Entries that an operator selected have been removed from their queue.
     case removal
-    /// A damaged or missing range has been recorded in the table `lost`.
+    /// A range of damaged or missing entries has been recorded in the table `lost`.
     case quarantine
 
     // MARK: Space
 
-    /// Disk space has been allocated ahead of the data file.
+    /// Disk space has been preallocated beyond the end of the data file.
     case preallocate
-    /// The reserved space for acknowledgements has been allocated.
+    /// The disk space that is reserved so that acknowledgements succeed on a full disk has been allocated.
     case reserveTake
-    /// The allocated space ahead of the data file has been released.
+    /// The disk space that was preallocated beyond the end of the data file has been released.
     case spaceGiveBack
 
     // MARK: Creating, opening and closing a store
@@ -113,7 +113,7 @@ package enum FaultPoint: String, Sendable, CaseIterable {
 
     /// The new data file is marked incomplete.
     case buildBegin
-    /// A batch of pairs has been committed to the new file.
+    /// A batch of key-value pairs has been committed to the new data file.
     case buildFlush
     /// The superblock has been committed to the new file, which is still incomplete.
     case buildFinish
@@ -125,33 +125,33 @@ package enum FaultPoint: String, Sendable, CaseIterable {
     case buildFileSync
     /// The new file has been verified.
     case buildProve
-    /// The mark for an incomplete store has been removed.
+    /// The mark that flags the new data file as incomplete has been removed.
     case buildComplete
     /// Both meta pages of the new file refer to a complete store.
     case buildCompleteAgain
     /// The directory entries of the new file and of its directory have been synced.
     case buildNamesSync
-    /// The directory of a new store is locked, and was empty.
+    /// The destination directory of a copy has been locked and found to be empty.
     case copyLock
-    /// The copy of a compaction in place is complete, beside the old file.
+    /// An in-place compaction has completed its compacted copy, beside the old data file.
     case compactCopy
-    /// The copy has replaced the old file.
+    /// The compacted copy has replaced the old data file.
     case compactRename
-    /// The directory entry of the copy has been synced.
+    /// The directory entry of the compacted copy has been synced.
     case compactSync
     /// Other files of the old store have been removed.
     case compactRemove
-    /// A dictionary has been trained, but not used yet.
+    /// A compression dictionary has been trained, but not used yet.
     case dictionaryTrain
-    /// A copy of a dictionary has been put.
+    /// A copy of a compression dictionary has been written in the transaction.
     case dictionaryPut
-    /// A load has created its directory and its file.
+    /// A load, which builds a new store from a dump, has created its directory and data file.
     case loadBegin
-    /// A load has put a block.
+    /// The load of a dump has written a block of queue entries to the new data file.
     case loadBlock
-    /// A load has put a row.
+    /// The load of a dump has written a table row to the new data file.
     case loadRow
-    /// A load has written everything, but the store is still marked incomplete.
+    /// The load of a dump has written everything, but the store is still marked incomplete.
     case loadFinish
     /// A backup is complete.
     case backup
@@ -167,23 +167,25 @@ package enum FaultPoint: String, Sendable, CaseIterable {
     /// The new store is complete.
     case recover
 
-    /// Reports that a step has been done.
+    /// Reports that execution has reached `point`; an armed process logs the point, and may be killed here.
     package static func reach(_ point: FaultPoint) {
         if armed.load(ordering: .relaxed) { visit(point) }
     }
 
-    /// A separate function, so that the call above stays a load and a branch.
+    /// Logs the point, and kills the process if this is the visit that `HOLDFAST_FAULT` names.
+    ///
+    /// It is never inlined, so that `reach(_:)` compiles to only a load and a branch.
     @inline(never) private static func visit(_ point: FaultPoint) {
         watch.withLock { watch in
             try? watch.log?.write(Array((point.rawValue + "\n").utf8))
             guard watch.point == point else { return }
             watch.left -= 1
-            // This call does not return.
+            // SIGKILL ends the process at once, so `kill` does not return.
             if watch.left == 0 { _ = kill(getpid(), SIGKILL) }
         }
     }
 
-    /// Arms the process if its environment has the variables.
+    /// Enables fault injection in this process if `HOLDFAST_FAULT` or `HOLDFAST_FAULT_LOG` is set.
     ///
     /// `HOLDFAST_FAULT=name:count` kills the process with SIGKILL the `count`th time that it reaches the point.
     /// `HOLDFAST_FAULT_LOG=file` appends the name of each point that is reached to a file, one per line.
@@ -208,7 +210,7 @@ package enum FaultPoint: String, Sendable, CaseIterable {
         return true
     }
 
-    /// What an armed process does at a point.
+    /// The fault injection settings: the point at which to kill the process, and the file in which to log points.
     private struct Watch: Sendable {
         var point: FaultPoint?
         /// The number of visits to `point` until the kill.

@@ -3,14 +3,14 @@
 private import CPlatform
 private import Glibc
 
-/// Writes at an offset, and syncs without unnecessary metadata.
+/// Positioned writes (`pwrite`) and data-only syncs (`fdatasync`).
 extension File {
     /// The flag `O_DIRECT` for writes that bypass the system's cache; the C library defines it only with `_GNU_SOURCE`.
     package static var direct: CInt { CInt(holdfast_direct) }
 
     /// Writes all of `bytes` at `offset`.
     ///
-    /// - Throws: Some of the bytes may have been written then.
+    /// - Throws: The error of `pwrite`. Some of the bytes may already have been written.
     package func write(_ bytes: Span<UInt8>, at offset: Int64) throws(SystemError) {
         var written = 0
         while written < bytes.count {

@@ -9,7 +9,7 @@ package struct SystemError: Error, Sendable, Hashable, CustomStringConvertible {
     package let call: String
     /// The `errno` after the call.
     package let number: CInt
-    /// The file of the call.
+    /// The path of the file on which the system call failed.
     package let path: String
 
     package init(call: String, number: CInt, path: String) {
@@ -115,8 +115,8 @@ package struct FileIdentity: Sendable, Hashable {
     }
 
     private func fill(_ count: Int, with call: (UnsafeMutableRawPointer?, Int) -> Int) throws(SystemError) -> [UInt8] {
-        // All empty arrays share one buffer, into which the initializer below would write the length: a data race
-        // between threads.
+        // Return early for a count of zero. All empty arrays share one buffer, into which the initialiser below would
+        // write the length, and that is a data race between threads.
         guard count > 0 else { return [] }
         var failure: CInt = 0
         let bytes = unsafe [UInt8](unsafeUninitializedCapacity: count) { buffer, filled in
@@ -165,8 +165,8 @@ package struct FileIdentity: Sendable, Hashable {
         Self.wait(toRead: [self], milliseconds: milliseconds)[0]
     }
 
-    /// Waits until the reader has consumed all written data, and then checks that it stays connected for the given
-    /// time.
+    /// Waits until the reader of this pipe or socket has consumed all written data, and then checks that it stays
+    /// connected for another `milliseconds`.
     ///
     /// - Returns: False if the reader has gone away; always true for files and terminals, which have no reader.
     package func isReadToTheEnd(lingering milliseconds: CInt) -> Bool {
@@ -178,7 +178,7 @@ package struct FileIdentity: Sendable, Hashable {
         return !isReaderGone(within: milliseconds)
     }
 
-    /// The interval for checking whether the reader has read everything, because the system sends no notification.
+    /// The polling interval for whether a pipe's or socket's reader has consumed all data; no event signals that.
     private static let readMilliseconds: CInt = 5
 
     /// The `ioctl` request for the number of unread bytes; nil for anything but a pipe or a socket.
@@ -200,7 +200,7 @@ package struct FileIdentity: Sendable, Hashable {
         return descriptors[0].revents & Int16(POLLERR | POLLHUP) != 0
     }
 
-    /// Whether a short write would not block.
+    /// Whether a write of a few bytes would return without blocking.
     package var takesMore: Bool {
         var descriptors = [pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)]
         return unsafe poll(&descriptors, 1, 0) > 0
@@ -270,7 +270,7 @@ package struct FileIdentity: Sendable, Hashable {
     enum OpenFileLock {
         case shared, exclusive, none
 
-        /// The value for `fcntl`.
+        /// The lock type for `fcntl`: `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
         var kind: CInt { self == .shared ? CInt(F_RDLCK) : self == .exclusive ? CInt(F_WRLCK) : CInt(F_UNLCK) }
 
         fileprivate var range: flock {
@@ -296,7 +296,7 @@ package struct FileIdentity: Sendable, Hashable {
     /// Whether another process has the file locked exclusively.
     func isLockedExclusively() throws(SystemError) -> Bool { try conflicts(with: .shared) }
 
-    /// Whether another open file has a lock of any kind on the file.
+    /// Whether a shared or exclusive lock on this file is held through another open file description.
     func isLocked() throws(SystemError) -> Bool { try conflicts(with: .exclusive) }
 
     private func conflicts(with lock: OpenFileLock) throws(SystemError) -> Bool {

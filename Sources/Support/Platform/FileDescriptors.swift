@@ -8,7 +8,7 @@ private import Glibc
 /// connections before they use up the descriptors.
 package enum FileDescriptors {
     private static let resource = __rlimit_resource_t(UInt32(RLIMIT_NOFILE.rawValue))
-    /// `O_PATH`, which needs no permission for the file.
+    /// The flag `O_PATH`, which opens a descriptor without needing any permission for the file.
     private static let pathOnly: CInt = 0x20_0000
 
     /// The soft limit, `ulimit -n`.

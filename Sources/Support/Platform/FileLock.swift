@@ -6,7 +6,7 @@ private import Glibc
 /// opens and closes the same file. The lock ends with its process, for any reason. A child made by `fork` closes its
 /// copy of the descriptor at once, because it would otherwise keep the lock after its parent has ended.
 package final class FileLock: Sendable {
-    /// The result of an attempt.
+    /// The result of an attempt to lock the file.
     package enum Attempt: Sendable {
         /// This process holds the lock.
         case held(FileLock)
@@ -30,7 +30,7 @@ package final class FileLock: Sendable {
         ForkTable.leave(file.descriptor)
     }
 
-    /// Tries to lock the file at `path` exclusively; a missing file is created, with the owner of `data`.
+    /// Tries to lock the file at `path` exclusively; a missing file is created with the same owner as the file `data`.
     ///
     /// - Throws: `ELOOP` for a symbolic link.
     package static func attempt(
@@ -41,7 +41,7 @@ package final class FileLock: Sendable {
         try attempt(path, beside: data, O_RDWR, .exclusive, patience) { _ in nil }
     }
 
-    /// Does the same with the given access mode and kind of lock.
+    /// Opens the file at `path` with the access mode `access`, and tries to take a shared or exclusive lock on it.
     static func attempt(
         _ path: String,
         beside data: String,
@@ -72,7 +72,7 @@ package final class FileLock: Sendable {
 /// registering it. The child then closes all registered descriptors.
 enum ForkTable {
     private static let descriptors: Lock<Set<CInt>> = {
-        // The child has only one thread, and must not allocate memory, so the set is only read there.
+        // The child of a fork has only one thread and must not allocate memory, so its handler only reads the set.
         _ = pthread_atfork(
             { descriptors.hold() },
             { descriptors.release() },

@@ -20,7 +20,7 @@ struct FileOwner {
         (user, group, mode) = (status.st_uid, status.st_gid, file.map { $0.st_mode & 0o777 })
     }
 
-    /// Whether a new file of this process has this owner and these permissions by default.
+    /// Whether a file that this process creates gets this owner and these permissions anyway, without `fchown`.
     var isOwn: Bool { user == geteuid() && group == getegid() && (mode == nil || mode == 0o600) }
 
     /// Gives a new file this owner and these permissions, as far as the system allows it.
@@ -28,12 +28,12 @@ struct FileOwner {
         // An ordinary user cannot give a file to another user, but can choose one of the user's own groups.
         if fchown(file.descriptor, user, group) != 0 { _ = fchown(file.descriptor, uid_t.max, group) }
         guard let mode else { return }
-        // Do not give the data file's group permissions to a different group.
+        // If the new file could not be given the data file's group, grant its group no permissions.
         let isGroup = try file.group() == group
         _ = fchmod(file.descriptor, isGroup ? mode : mode & ~0o070)
     }
 
-    /// Does the same for a socket, which cannot be opened as a file.
+    /// Gives the socket file at `path` this owner and these permissions; a socket cannot be opened as a file.
     ///
     /// A symbolic link at `path` is not followed. Failing to set the permissions is an error, because wrong ones would
     /// let other users send commands.
@@ -87,7 +87,8 @@ extension File {
             }
             if errno == EEXIST { throw SystemError(call: "linkat", number: EEXIST, path: path) }
         }
-        // The file system does not support unnamed files, or the owner is correct by default.
+        // Create the file directly under its name, because the file system does not support `O_TMPFILE`, or the file
+        // needs no change of owner.
         let file = try File(path, flags | O_CREAT | O_EXCL | O_NOFOLLOW)
         if !owner.isOwn { try owner.take(file) }
         return file

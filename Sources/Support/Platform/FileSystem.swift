@@ -139,7 +139,7 @@ package enum FileSystem {
         return slash == path.startIndex ? "/" : String(path[..<slash])
     }
 
-    /// Whether `path` does not exist any more, or is another file than `identity`; false if the system denies access.
+    /// Whether the file `identity` has been removed from `path` or replaced there; false if access is denied.
     package static func hasLeft(_ path: String, _ identity: FileIdentity) -> Bool {
         var status = stat()
         guard unsafe stat(path, &status) == 0 else { return errno == ENOENT || errno == ENOTDIR }
@@ -178,7 +178,7 @@ package enum FileSystem {
     /// Whether the file system of `path` is copy-on-write, so that even writes to preallocated space can fail.
     package static func copiesOnWrite(at path: String) -> Bool {
         var status = statfs()
-        // Btrfs, ZFS and bcachefs:
+        // The `statfs` magic numbers of Btrfs, ZFS and bcachefs.
         let numbers: [UInt32] = [0x9123_683E, 0x2FC1_2FC1, 0xCA45_1A4E]
         return unsafe statfs(path, &status) == 0 && numbers.contains(UInt32(truncatingIfNeeded: status.f_type))
     }

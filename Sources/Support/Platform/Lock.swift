@@ -40,7 +40,7 @@ private import Glibc
         precondition(status == 0, "pthread_mutex_lock gave \(status)")
     }
 
-    /// Releases the lock taken by ``hold()``, on the same thread or, in the child of a fork, on its copy.
+    /// Releases the lock taken by ``hold()``; call it on the thread that took the lock, or in the child that it forked.
     @usableFromInline func release() { unsafe pthread_mutex_unlock(mutex) }
 
     /// Calls `body` with exclusive access to the value.

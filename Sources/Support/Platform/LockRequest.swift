@@ -1,5 +1,5 @@
-// Unsafe: the waiting thread, which is written in C, reads two numbers through a pointer; they are freed after it has
-// ended.
+// Unsafe: the waiting thread, which is written in C, reads the descriptor and the lock type through a pointer. That
+// memory is freed only after the thread has ended.
 
 private import CPlatform
 private import Glibc
@@ -35,7 +35,7 @@ private import Glibc
         unsafe request.deallocate()
     }
 
-    /// Waits for the given time; the request keeps its place in the queue.
+    /// Waits at most `milliseconds` for the lock; after a timeout, the request keeps its place in the kernel's queue.
     ///
     /// - Returns: Whether the request has ended: the lock was granted, or the system refused it.
     func wait(milliseconds: Int64) -> Bool {
@@ -46,16 +46,16 @@ private import Glibc
     }
 }
 
-/// How long to wait for a lock, and what to do if that takes long.
+/// The timeout for acquiring a file lock, and a callback for reporting a long wait.
 package struct LockWait {
     private let milliseconds: Int64
     private let slow: () -> Void
-    /// Polled 50 times a second; returning true ends the wait early.
+    /// A condition that is polled 50 times a second while waiting for the lock; returning true ends the wait early.
     package var isOver: (() -> Bool)?
 
-    /// Waits at most this long for one holder of the lock.
+    /// Creates a timeout of `milliseconds`, which applies to each successive holder of the lock.
     ///
-    /// If several holders use the lock in turn, the time starts again for each one.
+    /// Whenever the lock passes to another holder, the timeout starts again.
     ///
     /// `slow`: Called once, after a second of waiting.
     package init(milliseconds: UInt64, slow: @escaping () -> Void = {}) {
@@ -63,7 +63,7 @@ package struct LockWait {
         self.slow = slow
     }
 
-    /// Does not wait.
+    /// A timeout of zero: the attempt fails at once if the lock is held.
     package static var none: Self { Self(milliseconds: 0) }
 
     /// Takes the lock of a file, after earlier requests; returns false after the time limit.

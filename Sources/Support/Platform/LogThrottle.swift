@@ -13,8 +13,10 @@ package final class LogThrottle: Sendable {
     /// `clock`: A monotonic clock in milliseconds.
     package init(clock: @escaping @Sendable () -> Int64 = { System.elapsedMilliseconds }) { self.clock = clock }
 
-    /// Whether to log a message now: the number of suppressed messages since the last one, or nil to suppress this one
-    /// too.
+    /// Decides whether to log the message now.
+    ///
+    /// - Returns: Nil to suppress it; otherwise the number of occurrences that were suppressed since it was last
+    ///   logged.
     package func admit() -> Int? {
         let now = clock()
         return state.withLock { state in
@@ -27,7 +29,7 @@ package final class LogThrottle: Sendable {
         }
     }
 
-    /// Records that the problem is over; returns whether it was logged.
+    /// Resets the throttle once the recurring problem is over; returns whether a message about it was logged.
     package func end() -> Bool {
         state.withLock { state in
             defer { state = State() }

@@ -10,7 +10,7 @@ package struct MountTable: Sendable {
         package var type: String
     }
 
-    /// In the order of mounting: of two mounts at the same place, the later one is visible.
+    /// The mounts in the order in which they were made; of two at the same mount point, the later one is visible.
     package let mounts: [Mount]
 
     /// Parses the lines of `mountinfo`; skips truncated and unknown ones.
@@ -79,7 +79,9 @@ extension FileSystemKind {
     /// FUSE file systems that several machines can mount at once, each with its own locks and page cache.
     private static let networks: Set<String> = ["sshfs", "glusterfs", "ceph", "ceph-fuse"]
 
-    /// Advice on how to use a store on this file system anyway; empty if that is impossible.
+    /// The sentence for an error message that explains how to allow a store on this network file system anyway.
+    ///
+    /// It is empty unless this is a FUSE network file system, because only those can be allowed.
     package var trustAdvice: String {
         guard case .network(let name) = self, Self.networks.contains(name) else { return "" }
         return " If no other machine ever writes there, \(FileSystem.trustVariable)=1 in the environment lets it open."

@@ -16,7 +16,7 @@ private import Glibc
         precondition(count > 0, "a buffer of \(count) bytes")
         let start = unsafe mmap(nil, count, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
         guard let start = unsafe start, unsafe start != MAP_FAILED else {
-            // The process is out of memory, and so ends as after any other failed allocation.
+            // The process is out of memory, so terminate it, as Swift does after any other failed allocation.
             fatalError("mmap of \(count) bytes: \(errorText(errno))")
         }
         unsafe self.start = start

@@ -17,7 +17,7 @@ package enum ServiceManager {
         guard descriptor >= 0 else { return }
         defer { close(descriptor) }
         let (text, length) = (Array("READY=1".utf8), socklen_t(MemoryLayout<sa_family_t>.size + name.count))
-        // If this fails, the service manager reports a start timeout.
+        // Errors are ignored: if the notification is not sent, the service manager reports a start timeout.
         _ = unsafe withUnsafePointer(to: address) { pointer in
             unsafe pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
                 unsafe sendto(descriptor, text, text.count, 0, $0, length)

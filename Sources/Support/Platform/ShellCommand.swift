@@ -8,13 +8,13 @@ package struct ShellCommand: Sendable {
         package var ending: ChildProcess.Ending
         /// The last non-empty line on the command's standard error, at most ``ShellCommand/lineMax`` bytes.
         package var lastLine: [UInt8]
-        /// How many bytes of standard input were read, including buffered ones.
+        /// How many bytes of standard input the command read, including any that it only buffered and never used.
         ///
         /// Input that a program reads by opening `/dev/stdin` itself does not count.
         package var inputRead: Int
     }
 
-    /// The most bytes of a line that are kept.
+    /// The maximum number of bytes that are kept of the last line on the command's standard error.
     package static let lineMax = 1024
 
     /// The command for the shell.
@@ -59,13 +59,14 @@ package struct ShellCommand: Sendable {
                 }
             }
         } onCancel: {
-            // One byte always fits into the pipe.
+            // Wake the command's thread, which kills the process group. One byte always fits into the pipe, so the
+            // write cannot block.
             try? stop.write.write([0])
         }
         return try outcome.get()
     }
 
-    // MARK: On the thread
+    // MARK: On the thread that monitors the command
 
     private func run(_ stop: File, _ errorOutput: ([UInt8]) -> Void) throws(SystemError) -> Outcome {
         let (process, standardError, standardInput) = try start()
@@ -90,7 +91,7 @@ package struct ShellCommand: Sendable {
                 left -= 1
             }
             if hasErrors { handOver(standardError) }
-            // The file position is shared with all processes that the command started.
+            // The input file's offset is shared with all processes of the command, so it shows how much they have read.
             let read = lseek(standardInput.descriptor, 0, SEEK_CUR)
             return Outcome(ending: ending, lastLine: lastLine.bytes, inputRead: max(0, Int(read)))
         }
@@ -100,12 +101,12 @@ package struct ShellCommand: Sendable {
     ///
     /// Closing the pipe would kill a background process with SIGPIPE at its next write to standard error.
     private func handOver(_ pipe: File) {
-        // A shell gives /dev/null to a background command as its input, unless that comes from another descriptor.
+        // A shell redirects a background command's standard input to /dev/null, so pass the pipe as descriptor 3.
         let relay = "exec 3<&0; command -p cat <&3 " + (showsBackgroundErrors ? ">&2 &" : ">/dev/null 2>&1 &")
         _ = try? ChildProcess("/bin/sh", ["-c", relay], environment: [:], standardInput: pipe).wait()
     }
 
-    /// Reads the available data; returns false at the end.
+    /// Passes the available standard error output to `errorOutput` and `lastLine`; returns false at end of file.
     private static func pass(_ file: File, _ lastLine: inout LastLine, _ errorOutput: ([UInt8]) -> Void) -> Bool {
         guard let bytes = try? file.read(atMost: 16 << 10), !bytes.isEmpty else { return false }
         lastLine.take(bytes)

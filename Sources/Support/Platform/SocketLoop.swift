@@ -10,7 +10,7 @@ private import Glibc
     private struct Wait: Sendable {
         let socket: UnixSocket
         let readiness: UnixSocket.Readiness
-        /// When the wait ends, in monotonic nanoseconds.
+        /// The deadline of the wait for the socket, in nanoseconds on the monotonic clock.
         let end: UInt64
         let task: WaitingTask<Bool>
     }
@@ -25,7 +25,7 @@ private import Glibc
     private let state = Lock(State())
     private let alarm: (read: File, write: File)
 
-    /// Starts the thread, which runs `body`, and ends after it.
+    /// Starts an event loop on a new thread, and runs `body` as a task on it; the thread ends when `body` returns.
     package static func run(name: String, _ body: @escaping @Sendable (SocketLoop) async -> Void) throws(SystemError)
         -> Task<Void, Never>
     {
@@ -45,7 +45,7 @@ private import Glibc
         change { state in
             if state.isEnded { isLate = true } else { state.jobs.append(job) }
         }
-        // A task that `body` has started can outlive it.
+        // The loop has ended, but a task that it ran is still alive, so run that task's job on a global queue.
         if isLate { DispatchQueue.global().async { self.run(job) } }
     }
 

@@ -18,9 +18,9 @@ package enum System {
         return number
     }
 
-    /// 0 if the number is not cached.
+    /// The cached process ID; 0 if it is not cached.
     private static let knownID = Atomic<Int32>(0)
-    /// Clears the cached number in a child made by `fork`; the value is 0 if the system has registered the handler.
+    /// The result of registering a fork handler that clears the cached process ID in the child; 0 means success.
     private static let forkHandler = pthread_atfork(nil, nil) { knownID.store(0, ordering: .relaxed) }
 
     /// Wall time: milliseconds since 1970 UTC.
@@ -88,7 +88,7 @@ package enum System {
         unsafe pthread_sigmask(SIG_BLOCK, &signals, nil)
     }
 
-    /// Does the same while `body` runs.
+    /// Blocks SIGXFSZ on this thread only while `body` runs, so that a write beyond the size limit fails with `EFBIG`.
     package static func holdingBackFileSizeSignal<Value, Failure: Error>(
         _ body: () throws(Failure) -> Value
     ) throws(Failure) -> Value {

@@ -17,8 +17,8 @@ public final class HandedExecutor: TaskExecutor {
 extension HandedExecutor {
     /// Creates an executor for a server that handles its requests on one event loop.
     ///
-    /// The executor counts the jobs that are queued on the loop. While others are waiting, an append does not run its
-    /// transaction on the loop's thread, so that concurrent appends can share one sync through group commit.
+    /// The executor counts the jobs that are queued on the loop. While other jobs are waiting, an append does not run
+    /// its transaction on the loop's thread, so that concurrent appends can share one sync through group commit.
     public static func forRequests(_ execute: @escaping @Sendable (@escaping @Sendable () -> Void) -> Void) -> Self {
         let queued = Atomic(0)
         return Self { job in

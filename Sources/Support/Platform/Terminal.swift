@@ -73,14 +73,14 @@ package enum TerminalEvent: Sendable, Hashable {
 
     deinit { end() }
 
-    /// Restores the signals and the keyboard settings.
+    /// Restores the signal mask and the terminal settings that were in effect before this object was created.
     package func end() {
         setKeyboard(isRaw: false)
         var mask = mask
         unsafe pthread_sigmask(SIG_SETMASK, &mask, nil)
     }
 
-    /// Changes the keyboard settings, or restores them.
+    /// Turns the terminal's line buffering and echo off if `isRaw`, and otherwise restores its original settings.
     private func setKeyboard(isRaw: Bool) {
         guard keyboard != nil else { return }
         var settings = settings

@@ -105,7 +105,7 @@ private import Glibc
     /// Sends as many of `bytes` from `start` on as fit now, and returns their number; nil if the connection has ended.
     package func send(_ bytes: [UInt8], from start: Int) -> Int? {
         let sent = unsafe bytes.withUnsafeBytes { buffer in
-            // Without this flag, a closed connection would end the process by SIGPIPE.
+            // Without `MSG_NOSIGNAL`, sending on a closed connection would end the process with SIGPIPE.
             unsafe Glibc.send(
                 file.descriptor,
                 buffer.baseAddress?.advanced(by: start),

@@ -17,7 +17,7 @@ package enum WaitingRequests {
     /// Whether requests are queued behind the job that runs on this thread.
     package static var exist: Bool { unsafe pthread_getspecific(key) != nil }
 
-    /// Runs a job of an event loop, behind which `count` jobs are queued.
+    /// Runs `job`, during which ``exist`` reports whether `count`, the number of jobs queued behind it, is above zero.
     static func behind(_ count: Int, run job: () -> Void) {
         unsafe pthread_setspecific(key, UnsafeRawPointer(bitPattern: count))
         job()

@@ -49,7 +49,7 @@ package struct BodyFields {
 }
 
 extension JSON {
-    /// The values of a list; nil for anything else.
+    /// The elements of a JSON array; nil for any other kind of value.
     package var elements: [JSON]? {
         guard case .array(let elements) = self else { return nil }
         return elements

@@ -13,7 +13,7 @@ package enum ValueForm: String, CaseIterable, Sendable {
 }
 
 extension QueueEntry {
-    /// The entry as an object.
+    /// The queue entry as a JSON object, with its value encoded in `form`.
     package func json(_ region: RegionID, _ form: ValueForm) -> JSON {
         let size = write.key.count + write.clock.count + (form.carriesBytes ? write.value.count : 0)
         var object = ObjectText(capacity: 320 + 2 * size)
@@ -45,7 +45,7 @@ extension OutstandingWrite {
 }
 
 extension ValueForm {
-    /// The JSON fields for `bytes`, with names that start with `name`.
+    /// The JSON fields that encode `bytes` in this form, named after `name`, such as `valueHex` for the name `value`.
     package func members(_ name: String, _ bytes: [UInt8]) -> [(String, JSON)] {
         var list = FieldList()
         addMember(to: &list, BytesName(name), bytes)
@@ -82,7 +82,7 @@ extension ValueForm {
     }
 }
 
-/// Adds what `body` adds, between quotes.
+/// Appends an opening quote to `text`, then the bytes that `body` appends, and then a closing quote.
 private func quote(_ text: inout [UInt8], _ body: (inout [UInt8]) -> Void) {
     text.append(UInt8(ascii: "\""))
     body(&text)

@@ -6,9 +6,9 @@ package struct EntryPlace {
     package let position: UInt64
     package let enqueuedAt: Timestamp
 
-    /// Scans these fields without decoding the others; returns nil if the object is not in the format of `dump`.
+    /// Reads only the region, position and enqueue time of an object; returns nil if it is not in the format of `dump`.
     ///
-    /// `before`: The region of the previous entry, which is reused if it is the same.
+    /// `before`: The region of the previous entry, which is reused if it is the same, to avoid an allocation.
     package init?(_ object: InputObject, before: RegionID? = nil) {
         var scanner = JSONScanner(object.text.span)
         var (region, position, time): (RegionID?, UInt64?, UInt64?) = (nil, nil, nil)
@@ -27,7 +27,7 @@ package struct EntryPlace {
                 case .enqueuedAtMs: time = try Self.number(&scanner)
                 case nil: return nil
                 default:
-                    // The string is validated later, when the write itself is decoded.
+                    // Skip a string without decoding its escapes, which are validated later, when the write is decoded.
                     if scanner.next == UInt8(ascii: "\"") { _ = try scanner.text() } else { try scanner.skipValue() }
                 }
             }

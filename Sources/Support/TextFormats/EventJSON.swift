@@ -1,7 +1,7 @@
 package import RegionFailover
 
 extension FailoverEvent: JSONReadable {
-    /// The event in the format of `history`, `simulate` and `snapshot`.
+    /// The event as JSON, in the format that the subcommands `history`, `simulate` and `snapshot` print.
     package var json: JSON {
         var (replaced, epoch, more): (RegionID?, UInt64?, [(String, JSON)]) = (nil, nil, [])
         switch kind {
@@ -54,7 +54,7 @@ extension FailoverEvent: JSONReadable {
 }
 
 extension QueueSummary: JSONReadable {
-    /// The state of a queue at an event.
+    /// This summary of a queue's backlog as JSON, for the `pending` field of a failover or switchover event.
     ///
     /// `dead` and `needsResync` are included only if they are set.
     package var json: JSON {

@@ -11,7 +11,7 @@ extension RowExcerpt.Range {
 
     fileprivate init(_ members: JSONFields) throws(JSONError) {
         let start = try decoded(try members.optional("start") ?? "")
-        // LMDB refuses a longer key.
+        // `start` is an LMDB key, and LMDB refuses keys of more than 511 bytes.
         guard start.count <= 511 else { throw JSONError("\"start\" has more than 511 bytes") }
         self.init(
             try Table(json: try members.required("table")),

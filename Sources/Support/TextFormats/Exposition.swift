@@ -46,7 +46,7 @@ extension MetricName {
         case .acceptedWrites: .whole(queue.accepted)
         case .acknowledgedWrites: .whole(queue.acknowledged)
         case .drainedWrites: .whole(queue.drained)
-        // The counter `dropped` includes discarded dead letters, which have their own metric.
+        // Subtract the discarded dead letters, which `queue.dropped` includes but which have their own metric.
         case .droppedWrites: .whole(queue.dropped - min(queue.dropped, discarded))
         case .parkedWrites: .whole(queue.dead &+ queue.retried &+ discarded)
         case .retriedWrites: .whole(queue.retried)

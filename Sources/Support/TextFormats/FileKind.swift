@@ -1,4 +1,4 @@
-/// Detects wrong kinds of input files by their first bytes.
+/// Recognises input files that are not JSON, such as archives and spreadsheets, by their first bytes.
 enum FileKind {
     private static let packed: [(beginning: [UInt8], name: String, command: String)] = [
         ([0x1F, 0x8B], "gzip", "gzip -dc"), ([0x28, 0xB5, 0x2F, 0xFD], "zstd", "zstd -dc"),

@@ -2,9 +2,11 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// An entry of the history.
+/// An entry of the deployment's history: a failover event, or an operator's removal of queued entries.
 package enum HistoryEntry: Sendable, JSONValue {
-    /// `cause` is set for a change of primary, unless it was made by a library call or by an earlier release.
+    /// A failover event; `cause` records who requested a change of primary, and why.
+    ///
+    /// `cause` is nil for other events, and for a change that was made by a library call or by an earlier release.
     case event(number: UInt64, FailoverEvent, cause: LeadCause?)
     case removal(Removal)
 
@@ -34,7 +36,7 @@ package enum HistoryEntry: Sendable, JSONValue {
 }
 
 extension Removal {
-    /// The name among the events of the history.
+    /// The event name under which the history lists this removal.
     package var name: String {
         switch intent.action {
         case .drop: "dropped"

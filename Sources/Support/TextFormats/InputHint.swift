@@ -1,6 +1,6 @@
 /// Guesses what an invalid object is, to help users whose input is not JSON.
 package enum InputHint {
-    /// A better error for an invalid object; nil if the parser's own error is better.
+    /// Returns an error that names the probable mistake, such as CSV or single quotes; nil to use the parser's error.
     package static func fault(_ object: InputObject) -> MalformedLine? {
         let text = object.text
         if let place = invalidPlace(text) { return notUTF8(object, text.startIndex + place) }

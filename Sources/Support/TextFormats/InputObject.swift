@@ -6,17 +6,17 @@ package struct InputObject {
     package var line: UInt64
     /// The number of bytes before the object in its line.
     package var column = 0
-    /// The object's number in the input, from 1.
+    /// The object's ordinal number among all objects of the input, starting at 1.
     package var number: UInt64
     /// Whether the object is alone on its line, so that the line number identifies it.
     package var isAlone = true
     /// Why the object is invalid, if that is known before it is parsed.
     package var fault: String?
-    /// Whether `text` may contain more objects, because the end of an invalid one could not be found.
+    /// Whether `text` is an invalid object whose end could not be found, and so may include the objects after it.
     package var hidesOthers = false
-    /// Whether `text` continues the previous object, which was too long for one part.
+    /// Whether `text` is a later fragment of an object that exceeded the length limit and is returned in fragments.
     package var isRest = false
-    /// Whether the next object continues `text`.
+    /// Whether `text` is a fragment of an object that exceeded the length limit, and another fragment follows.
     package var hasRest = false
 
     /// The object's location in the input; `line` is an offset from the object's first line.
@@ -26,7 +26,7 @@ package struct InputObject {
 }
 
 extension InputObject {
-    /// Makes an object from a separate text.
+    /// Wraps the text of a single JSON value that was not split from a larger input.
     package init(_ text: [UInt8]) { self.init(text: text[...], line: 1, number: 1) }
 }
 
@@ -34,7 +34,7 @@ extension InputObject {
 package struct InputPlace: Sendable, Equatable {
     /// The line, from 1.
     package var line: UInt64
-    /// The object's number; nil if the line number identifies it.
+    /// The object's ordinal number in the input; nil if the line number alone identifies the object.
     package var object: UInt64?
 
     /// The location as the beginning of a sentence, such as `Line 7` or `Line 7, object 3`.

@@ -15,7 +15,7 @@ package enum JSON: Sendable, Equatable {
 
     package static func == (lhs: JSON, rhs: JSON) -> Bool { lhs.line == rhs.line }
 
-    /// The value on one line, without spaces.
+    /// The value serialised as compact JSON on one line.
     package var line: String { String(decoding: text, as: UTF8.self) }
 
     /// The bytes of ``line``.
@@ -55,7 +55,7 @@ package enum JSON: Sendable, Equatable {
         }
     }
 
-    /// The fields whose value is not nil.
+    /// Builds the fields of a JSON object from name-value pairs, omitting those whose value is nil.
     package static func members(_ all: KeyValuePairs<String, JSON?>) -> [(String, JSON)] {
         all.compactMap { name, value in value.map { (name, $0) } }
     }
@@ -64,7 +64,7 @@ package enum JSON: Sendable, Equatable {
 /// An error for text that is not JSON, or not the expected JSON.
 package struct JSONError: Error, CustomStringConvertible {
     package let description: String
-    /// The number of lines before the one with the error.
+    /// The zero-based number of the line of the parsed text in which the error was found.
     package let line: UInt64
 
     package init(_ description: String, line: Int = 0) {
@@ -90,7 +90,7 @@ extension JSON {
         self = try reader.document()
     }
 
-    /// Parses an object of an input.
+    /// Parses an object that `ObjectSplitter` has split from an input.
     package init(_ object: InputObject) throws(JSONError) {
         var reader = JSONReader(JSONScanner(object.text.span, column: object.column))
         self = try reader.document()

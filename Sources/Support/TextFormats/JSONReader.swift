@@ -6,8 +6,8 @@ struct JSONReader: ~Escapable {
     private static let depthMax = 64
     /// The maximum number of values in a document, which bounds memory use.
     ///
-    /// A parsed value needs far more memory than the two bytes that it can occupy in the text. The largest valid call,
-    /// 65,536 writes with all fields, stays below this limit.
+    /// A parsed value needs far more memory than the two bytes that it can occupy in the text. The largest valid
+    /// append, 65,536 writes with all fields, stays below this limit.
     private static let valuesMax = 1 << 19
     private var values = 0
 

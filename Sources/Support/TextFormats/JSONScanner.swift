@@ -2,7 +2,7 @@ private import Bytes
 
 /// Reads the tokens of JSON, as defined in RFC 8259, directly from the bytes.
 struct JSONScanner: ~Escapable {
-    /// A string, without its quotes.
+    /// The location of a JSON string in the scanned bytes, excluding its quotes.
     struct Text {
         var range: Range<Int>
         /// Whether the string has no escapes, so that its bytes can be used directly.
@@ -11,7 +11,7 @@ struct JSONScanner: ~Escapable {
 
     private let bytes: Span<UInt8>
     private(set) var index = 0
-    /// The number of bytes before the text in its line, for messages.
+    /// The number of bytes that precede the scanned text on its first input line, for positions in error messages.
     private let column: Int
 
     @_lifetime(copy bytes)
@@ -20,7 +20,7 @@ struct JSONScanner: ~Escapable {
         self.column = column
     }
 
-    /// Makes an error for the next byte, with its position in its line.
+    /// Creates a syntax error that gives the line and the byte position at which the scanner currently is.
     func error(_ what: String) -> JSONError {
         var (lines, start) = (0, -column)
         for place in 0..<min(index, bytes.count) where bytes[place] == UInt8(ascii: "\n") {
@@ -152,7 +152,7 @@ struct JSONScanner: ~Escapable {
         return result
     }
 
-    /// The write's field with the name `text`; nil for an unknown name.
+    /// Looks up the scanned string `text` among the field names of a write; nil for an unknown name.
     mutating func writeName(_ text: Text) throws(JSONError) -> WriteName? {
         if text.isPlain { return WriteName(bytes.extracting(text.range)) }
         let name = try bytes(of: text)

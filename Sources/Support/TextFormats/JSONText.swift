@@ -78,7 +78,8 @@ extension [UInt8] {
                 case UInt8(ascii: "\n"): output.append(escape: UInt8(ascii: "n"))
                 case UInt8(ascii: "\r"): output.append(escape: UInt8(ascii: "r"))
                 case UInt8(ascii: "\t"): output.append(escape: UInt8(ascii: "t"))
-                // U+0080 to U+009F have two bytes: 0xC2 and the code. Only the second one is written, as an escape.
+                // In UTF-8, U+0080 to U+009F are 0xC2 followed by the code point. Skip the 0xC2 here; the next case
+                // writes the second byte as a `\u00XX` escape.
                 case 0xC2 where text[index + 1] < 0xA0: break
                 case 0..<0x20, 0x7F,
                     0x80..<0xA0 where text[index - 1] == 0xC2:

@@ -100,7 +100,7 @@ package struct JSONFields: Sendable, ExpressibleByDictionaryLiteral, JSONReadabl
 
     package init(_ all: [(String, JSON)]) { self.all = all }
 
-    /// Leaves out the fields that are nil.
+    /// Creates the fields from a dictionary literal, omitting those whose value is nil.
     package init(dictionaryLiteral members: (String, (any JSONValue)?)...) {
         all = members.compactMap { name, value in value.map { (name, $0.json) } }
     }

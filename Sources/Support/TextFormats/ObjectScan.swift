@@ -8,21 +8,21 @@ struct ObjectScan {
         case object, follow, broken
     }
 
-    /// The context of an object in the input.
+    /// Properties of the surrounding input that affect where an object ends.
     struct InputContext {
         /// Whether a carriage return ends a line, and is not just white space.
         var returnsEndLines = false
         var isInArray = false
-        /// Whether the objects are commands, with one per line.
+        /// Whether each line is one command, so that the scan does not wait for an unfinished object's next line.
         var areCommands = false
 
         func isLineEnd(_ byte: UInt8) -> Bool { byte == 0x0A || byte == 0x0D && returnsEndLines }
     }
 
     private(set) var start: Int
-    /// The end of the object's text, if it was found.
+    /// The buffer offset just past the object's text; valid once the scan has found the object's end.
     private(set) var end = 0
-    /// The next byte to scan.
+    /// The buffer offset of the next byte to scan.
     private(set) var index: Int
     private(set) var line: UInt64
     private(set) var lineStart: Int
@@ -38,7 +38,7 @@ struct ObjectScan {
     private var isEscaped = false
     /// Whether the line has had only white space so far.
     private var isLineStart = false
-    /// The last byte outside strings and white space; a string counts as its closing quote.
+    /// The last scanned byte that was not white space or inside a string; after a string, it is a quote.
     private var last: UInt8 = 0
 
     /// Starts a scan at an opening brace, or at text that is not an object.
@@ -55,8 +55,8 @@ struct ObjectScan {
         (index, lineStart) = (index - count, lineStart - count)
     }
 
-    /// Skips the scanned part of an object that is too long, and continues at the current offset until the end of the
-    /// line.
+    /// Discards the scanned part of an object that exceeds the length limit, and treats the remainder as an invalid
+    /// object whose end is still to be found.
     mutating func passOver() { (start, phase, isBroken) = (index, .broken, true) }
 
     /// Scans the available bytes; returns true when the end of the object is found.
@@ -73,7 +73,7 @@ struct ObjectScan {
         return false
     }
 
-    /// Ends the object at the end of the input.
+    /// Ends the scan at the end of the input, at the offset `count`; an object that is still open is invalid.
     mutating func finish(_ count: Int) {
         if phase != .follow { (end, isBroken) = (count, true) }
         endsLine = true
@@ -88,7 +88,7 @@ struct ObjectScan {
         (line, lineStart, isLineStart) = (line + 1, index + 1, true)
     }
 
-    /// Marks the object as invalid from here on.
+    /// Marks the object as invalid, and starts searching for its end; always returns false, for "not found yet".
     private mutating func breakHere() -> Bool {
         (phase, isBroken) = (.broken, true)
         return false
@@ -115,8 +115,8 @@ struct ObjectScan {
             }
             if byte <= 0x20 {
                 if around.isLineEnd(byte) {
-                    // A truncated line is not continued on the next one. Formatted JSON has line breaks only after
-                    // these characters.
+                    // Decide whether the object continues on the next line. Pretty-printed JSON breaks its first line
+                    // only after `{`, `[`, `,` or `:`, so a first line that ends otherwise was truncated.
                     guard
                         line > firstLine || around.areCommands && depth == 1 && last == UInt8(ascii: "{")
                             || !around.areCommands && Self.isOpen(last)
@@ -161,7 +161,7 @@ struct ObjectScan {
         byte == UInt8(ascii: "\"") || byte == UInt8(ascii: "\\") || byte < 0x20
     }
 
-    /// Whether a value or a name must follow a byte.
+    /// Whether `byte` is `,`, `:`, `{` or `[`, after which a value or a field name can begin.
     private static func isOpen(_ byte: UInt8) -> Bool {
         byte == UInt8(ascii: ",") || byte == UInt8(ascii: ":") || byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[")
     }
@@ -180,10 +180,10 @@ struct ObjectScan {
         }
     }
 
-    /// Whether the line is indented more than the object, so that it belongs to the object.
+    /// Whether the current line is indented further than the object's start, and so belongs to the object.
     private var isInside: Bool { index - lineStart > column }
 
-    /// Checks the text after the closing brace; returns true if it is valid.
+    /// Checks one byte after the object's closing brace; returns true if it confirms that the object has ended.
     private mutating func follow(_ byte: UInt8, _ around: InputContext) -> Bool {
         if around.isLineEnd(byte) {
             endsLine = true

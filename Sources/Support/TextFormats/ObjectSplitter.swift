@@ -2,7 +2,7 @@
 ///
 /// It holds only one object in memory, and returns it as soon as its line is complete.
 package struct ObjectSplitter {
-    /// The last element before the current position.
+    /// The splitter's position relative to a top-level JSON array.
     private enum Place {
         /// Outside arrays.
         case outside
@@ -22,16 +22,18 @@ package struct ObjectSplitter {
     private var holdsReturn = false
 
     private var place = Place.outside
-    /// The line on which the array starts.
+    /// The line on which the current top-level array starts, for error messages.
     private var arrayLine: UInt64 = 0
     private var number: UInt64 = 0
     /// The line on which the last object ended.
     private var lastLine: UInt64 = 0
-    /// The scan of the current object, and why the object is invalid, if that is known.
+    /// The scan of the current object; nil between objects.
     private var scan: ObjectScan?
     private var fault: String?
     private var isRest = false
 
+    /// Creates a splitter for objects of at most `lengthMax` bytes.
+    ///
     /// `areCommands`: Whether each line has one command, which gets one response.
     package init(lengthMax: Int, areCommands: Bool = false) {
         self.lengthMax = lengthMax
@@ -57,7 +59,7 @@ package struct ObjectSplitter {
         guard let end = text.firstIndex(where: { $0 == 0x0A || $0 == 0x0D }) else { return }
         let isLast = end + 1 == text.count
         if text[end] == 0x0D, isLast, !isAtEnd {
-            // Wait for the next byte, which can be a line feed.
+            // Hold back the carriage return until the next piece shows whether a line feed follows it.
             text.removeLast()
             holdsReturn = true
             return
@@ -90,7 +92,7 @@ package struct ObjectSplitter {
         return object
     }
 
-    /// Returns the scanned part of an object that is too long.
+    /// Returns the fragment scanned so far of an object that exceeds `lengthMax`, so that its bytes can be released.
     private mutating func part(_ scan: ObjectScan) -> InputObject {
         fault = "the object is longer than \(lengthMax) bytes"
         var object = object(bytes[scan.start..<scan.index], scan)
@@ -120,7 +122,9 @@ package struct ObjectSplitter {
         return object
     }
 
-    /// Excludes a comma or a bracket after an invalid object, because it belongs to the array.
+    /// Shortens an invalid object in an array by a trailing comma or closing bracket, which belongs to the array.
+    ///
+    /// Returns the offset of the object's end, and the offset at which scanning continues.
     private func withoutMarks(_ start: Int, _ end: Int, _ next: Int) -> (Int, Int) {
         func last(before end: Int) -> Int? { bytes[start..<end].lastIndex { $0 > 0x20 } }
         guard let mark = last(before: max(start, end)), mark > start else { return (end, next) }
@@ -179,7 +183,7 @@ package struct ObjectSplitter {
         return lone("the array that starts in line \(arrayLine) is not closed, so the input may be truncated")
     }
 
-    /// Handles an object without a comma before it.
+    /// Handles an object in an array that is not separated from the previous object by a comma.
     ///
     /// If the object starts a new line, the array is considered ended: an invalid line that only looked like the start
     /// of an array must not affect the following ones.
@@ -199,7 +203,7 @@ package struct ObjectSplitter {
         return nil
     }
 
-    /// An error that does not belong to an object.
+    /// Creates an `InputObject` without text, to report a syntax error between objects, such as an unclosed array.
     private func lone(_ fault: String) -> InputObject {
         InputObject(text: [], line: line, number: number, fault: fault)
     }
@@ -210,8 +214,9 @@ package struct ObjectSplitter {
         return [0xEF, 0xBB, 0xBF].starts(with: mark) && (mark.count == 3 || !isAtEnd)
     }
 
-    /// The next relevant byte after a bracket on its line: a brace, a bracket or the line end; 0 for other text, nil if
-    /// more input is needed.
+    /// Looks ahead from an opening bracket, past white space, to decide whether it starts an array of objects.
+    ///
+    /// - Returns: The next byte if it is `{`, `]` or a line end; 0 for any other byte; nil if more input is needed.
     private func followerOnLine() -> UInt8? {
         for byte in bytes[(index + 1)...] {
             if around.isLineEnd(byte) || byte == UInt8(ascii: "{") || byte == UInt8(ascii: "]") { return byte }

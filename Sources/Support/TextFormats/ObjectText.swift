@@ -2,7 +2,7 @@ internal import Bytes
 
 /// A builder that receives the fields of an object in order.
 protocol ObjectFields {
-    /// `value`: Adds the field's value to a text.
+    /// Adds a field; the closure `value` appends the field's serialised JSON value to the buffer that it is given.
     mutating func add(_ name: MemberName, _ value: (inout [UInt8]) -> Void)
 }
 
@@ -17,7 +17,7 @@ struct ObjectText: ObjectFields {
         value(&text)
     }
 
-    /// The object, which must have a field.
+    /// Finishes the object and returns it; at least one field must have been added.
     consuming func json() -> JSON {
         // Every field is written with a leading comma, so turn the first comma into the opening brace.
         text[0] = UInt8(ascii: "{")
@@ -26,7 +26,7 @@ struct ObjectText: ObjectFields {
     }
 }
 
-/// A list of fields, to which others can be added.
+/// Collects an object's fields as name-value pairs, so that the caller can combine them with further fields.
 struct FieldList: ObjectFields {
     private(set) var members: [(String, JSON)] = []
 
@@ -37,7 +37,7 @@ struct FieldList: ObjectFields {
     }
 }
 
-/// The name of a field, and its text in an object: a comma, the name and a colon.
+/// The name of a JSON field, together with its serialised form `,"name":`.
 struct MemberName {
     let name: String
     let text: [UInt8]

@@ -40,7 +40,8 @@ extension FailoverPlan.Region {
 extension Promotion {
     /// Counts of the writes that the new primary is missing, from a plan that was made after the promotion.
     ///
-    /// Without a plan the result is empty, because the caller must report the promotion even then.
+    /// If `plan` is nil, this returns no fields instead of failing, because the promotion has happened and must still
+    /// be reported.
     package func missing(_ plan: FailoverPlan?) -> [(String, JSON)] {
         var region = plan?.regions.first { $0.status.region == promoted }
         region?.pending = pending

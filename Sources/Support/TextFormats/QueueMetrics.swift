@@ -4,11 +4,11 @@ package import ReplayStore
 
 /// The metrics of the regions and their queues, which the tool and the node both report.
 package struct QueueMetrics: Sendable {
-    /// Counts by reason from the table `lost`, which a region's row does not have.
+    /// A queue's totals from the table `lost`, for the two reasons that the region's row does not count separately.
     private struct LedgerCounts {
-        /// Dead letters that were discarded.
+        /// The number of dead letters that were discarded.
         var discarded: UInt64 = 0
-        /// Entries whose block was found damaged.
+        /// The number of entries that were lost because their block was damaged.
         var damaged: UInt64 = 0
     }
 
@@ -16,7 +16,7 @@ package struct QueueMetrics: Sendable {
 
     package let queues: [QueueStatistics]
     private let limits: TotalLimits
-    /// By the queue's number.
+    /// The numbers of discarded and damaged entries of each queue, keyed by the queue's number.
     private let counts: [UInt32: LedgerCounts]
 
     package init(_ view: borrowing StoreView) throws(HoldfastError) {
@@ -43,7 +43,7 @@ package struct QueueMetrics: Sendable {
             guard let (kind, help) = name.known else { continue }
             let samples: Samples =
                 switch name {
-                // The only metric that does not belong to a queue.
+                // This is the only metric that covers all queues together, so it has no `region` label.
                 case .totalLimitRatio: [([], .real(limits.use(of: queues) ?? 0))]
                 case .lostWrites: queues.flatMap(lost)
                 case .regionState, .awaitsReadmission: statuses.flatMap { $0.samples(name) }

@@ -21,7 +21,8 @@ struct TextDecoder {
 
     /// Decodes the next piece; an empty one marks the end.
     ///
-    /// An invalid character is converted to a byte that is not valid UTF-8 either, so that only its object is refused.
+    /// An invalid character is converted to the byte 0xFF, which is invalid in UTF-8, so that only the JSON object that
+    /// contains it is refused, and not the whole input.
     mutating func decode(_ piece: [UInt8]) throws(ForeignInput) -> [UInt8] {
         if case .utf8? = encoding { return piece }
         held = held.isEmpty ? piece : held + piece

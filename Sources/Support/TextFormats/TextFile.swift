@@ -38,14 +38,14 @@ package struct TextFile: Sendable, Hashable {
         guard bytes.count <= Self.bytesMax else { throw Fault("\(name) is larger than 1 MiB") }
         var decoder = TextDecoder()
         do throws(ForeignInput) {
-            // An empty piece marks the end.
+            // The second call, with no bytes, tells the decoder that the input has ended.
             self.init(String(decoding: try decoder.decode(bytes) + decoder.decode([]), as: UTF8.self))
         } catch {
             throw Fault("\(name) is \(error.what), not plain text")
         }
     }
 
-    /// Takes text from another source, such as an environment variable.
+    /// Normalises text that does not come from a file, such as the value of an environment variable.
     package init(_ content: String) {
         var text = String.UnicodeScalarView()
         var previous: Unicode.Scalar = " "
@@ -65,6 +65,6 @@ package struct TextFile: Sendable, Hashable {
         }
     }
 
-    /// The content for a PEM parser, which accepts no indentation.
+    /// The content without indentation, blank lines and comments, because a PEM parser accepts no indentation.
     package var pem: [UInt8] { lines.flatMap { Array($0.text.utf8) + [UInt8(ascii: "\n")] } }
 }

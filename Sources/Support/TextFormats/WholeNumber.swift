@@ -8,7 +8,7 @@ struct WholeNumber {
         case noNumber, fraction, rounded, tooLarge
     }
 
-    /// The bound from which a `Double` cannot represent every integer, so that a converted number may be wrong.
+    /// The bound 2^53, above which a `Double` cannot represent every integer, so that a number may have been rounded.
     private static let exactEnd: UInt64 = 1 << 53
 
     /// The number with its sign; nil if that does not fit into 64 bits.
@@ -48,7 +48,7 @@ extension WholeNumber {
     /// Parses a number with a decimal point or an exponent.
     private mutating func readDouble(_ text: Span<UInt8>, from start: Int) throws(Fault) {
         magnitude = 0
-        // Trailing zeros do not count, whatever their number.
+        // Zeros are only counted until a non-zero digit follows, so that trailing zeros cannot overflow `magnitude`.
         var (zeros, written, decimals): (Int, Int, Int) = (0, 0, 0)
         var (hasPoint, isLong) = (false, false)
         var index = start

@@ -135,7 +135,7 @@ package struct WriteFields {
         field = bytes
     }
 
-    /// Decodes digits that can be broken into lines, as the commands `base64` and `xxd -p` write them.
+    /// Decodes base64 or hexadecimal text that may contain line breaks, as the output of `base64` and `xxd -p` does.
     private static func decode(_ text: [UInt8], by decoder: (Span<UInt8>) -> [UInt8]?) -> [UInt8]? {
         if let bytes = decoder(text.span) { return bytes }
         let joined = text.filter { $0 != UInt8(ascii: "\n") && $0 != UInt8(ascii: "\r") }
@@ -173,7 +173,7 @@ package struct WriteFields {
         do throws(WholeNumber.Fault) { return try scanner.wholeNumber(range) } catch { throw fault(name, error, what) }
     }
 
-    /// Decodes a whole number where any other value is ignored, because a write does not need it.
+    /// Reads a field that a write does not need, such as `position`; returns nil if its value is not a whole number.
     private static func anyNumber(_ scanner: inout JSONScanner) throws(JSONError) -> WholeNumber? {
         guard scanner.isAtNumber else {
             try scanner.skipValue()

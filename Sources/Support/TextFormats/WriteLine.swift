@@ -7,9 +7,9 @@ package import ReplayFormat
 /// The error never repeats the object's content, which may be secret.
 package struct MalformedLine: Error {
     package var reason: String
-    /// The number of lines between the object's first one and the one with the error.
+    /// The offset, in lines, from the object's first line to the line with the error.
     package var line: UInt64 = 0
-    /// Whether only the incarnation is missing, for which the caller can have a default.
+    /// Whether the error is a missing `incarnation` field, for which the caller may be able to supply a default.
     package var lacksIncarnation = false
 
     package init(_ reason: String) { self.reason = reason }
@@ -23,8 +23,8 @@ package struct MalformedLine: Error {
 extension OutstandingWrite {
     /// Decodes a write from a JSON object, in the format of `records`, `drain` and `dlq export`.
     ///
-    /// `incarnation`: The default for an object without one.
-    /// `before`: The origin of the previous write.
+    /// `incarnation`: The default for an object that has no `incarnation` field.
+    /// `before`: The origin of the previous write, which is reused if it is the same, to avoid an allocation.
     package init(_ object: InputObject, incarnation: UInt64?, before: RegionID? = nil) throws(MalformedLine) {
         try self.init(WriteFields(object, before: before), incarnation: incarnation)
     }
@@ -54,7 +54,7 @@ extension OutstandingWrite {
 extension QueueEntry {
     /// Decodes an entry of a queue from a JSON object, in the format in which it is sent.
     ///
-    /// `before`: The origin of the previous entry.
+    /// `before`: The origin of the previous entry, which is reused if it is the same, to avoid an allocation.
     package init(_ object: InputObject, before: RegionID? = nil) throws(MalformedLine) {
         let fields = try WriteFields(object, before: before)
         guard let position = fields.position else { throw MalformedLine("\"position\" is missing or invalid") }
@@ -78,7 +78,7 @@ extension WriteFields {
     }
 }
 
-/// A write of an input, with or without an identity.
+/// A write that was decoded from JSON input, with or without an identity (origin, incarnation and sequence).
 package enum InputWrite {
     case known(OutstandingWrite)
     /// A write without an identity, to which the store assigns one.
@@ -110,7 +110,7 @@ package struct InputWrites {
     private var haveIdentities: Bool?
     /// The origin of the previous write.
     private var origin: RegionID?
-    /// Whether every write is a new one, whatever its identity.
+    /// Whether identities in the input are ignored, so that the store assigns a new identity to every write.
     private let ignoresIdentities: Bool
     /// Whether the last object had a position, as the entries that `drain` and `records` print do.
     package private(set) var wasEntry = false

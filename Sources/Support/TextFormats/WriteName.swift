@@ -1,15 +1,15 @@
 /// The names of the fields of a write's JSON object.
 enum WriteName: String, CaseIterable {
-    // The most common names come first, because the search uses this order.
+    // The most common names come first, because `init?(_:)` searches the cases linearly in this order.
     case origin, incarnation, sequence, key, value, kind, timestampMs
     case keyBase64, keyHex, valueBase64, valueHex, clock, clockBase64, clockHex
-    // These describe the queue entry, not the write, and are ignored.
+    // These fields describe a queue entry or a dead letter, and are ignored when only the write is decoded.
     case region, position, enqueuedAtMs, cause, attempts, parkedAtMs, reason
 
     /// The bytes of each name as one number, which can be compared faster than a string.
     private static let codes = allCases.map { code(Array($0.rawValue.utf8).span) }
 
-    /// A number for a name of up to 16 bytes; 0 for a longer one.
+    /// Packs the bytes of a field name into one integer; returns 0 if the name is longer than 16 bytes.
     private static func code(_ name: Span<UInt8>) -> UInt128 {
         guard name.count <= 16 else { return 0 }
         var code: UInt128 = 0

@@ -11,6 +11,8 @@ package enum ContentCoding {
         case malformed(String)
     }
 
+    /// The zstd compression level for request bodies.
+    ///
     /// Higher levels shrink JSON lines by only a few percent more, which costs more time than it saves on a fast link.
     private static let level: CInt = 1
 
@@ -26,9 +28,9 @@ package enum ContentCoding {
 
     /// Decodes a body of one or more frames, and never uses more than `bytesMax` bytes for the result.
     ///
-    /// A one-shot decompression uses its output as the window, so a frame cannot demand further memory.
+    /// One-shot decompression uses the output buffer as zstd's window, so a frame cannot make it allocate more memory.
     package static func decode(_ body: [UInt8], bytesMax: Int) throws(Fault) -> [UInt8] {
-        // The two highest values are ZSTD_CONTENTSIZE_UNKNOWN and ZSTD_CONTENTSIZE_ERROR.
+        // The two highest `UInt64` values are not sizes, but ZSTD_CONTENTSIZE_UNKNOWN and ZSTD_CONTENTSIZE_ERROR.
         let declared = unsafe ZSTD_getFrameContentSize(body, body.count)
         let isDeclared = declared < UInt64.max - 1
         if isDeclared, declared > bytesMax { throw .tooLarge }

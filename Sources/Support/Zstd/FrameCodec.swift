@@ -15,7 +15,7 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
     /// The unused contexts, stored as addresses because the standard library's pointers are not `Sendable`.
     private let idle = Lock<Idle>(Idle())
 
-    /// The dictionaries for frames, by number.
+    /// The compression dictionaries that were added, keyed by the number with which blocks refer to them.
     private let dictionaries = Lock<[UInt32: TrainedDictionary]>([:])
 
     private struct Idle {
@@ -50,8 +50,8 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
 
     /// Compresses `content`; returns nil if the frame would not be shorter than the content.
     ///
-    /// The frame has the content's size, but no checksum, because the surrounding block has one. It does not have the
-    /// number of the dictionary either.
+    /// The frame's header records the content's size. It has no checksum, because the block that contains the frame has
+    /// one, and no dictionary ID.
     package func compress(_ content: Span<UInt8>, level: Int, dictionary: UInt32? = nil) -> [UInt8]? {
         guard content.count > 1 else { return nil }
         let taken = idle.withLock { $0.compressors.popLast() }
@@ -65,7 +65,7 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
         if dictionary != nil {
             guard unsafe prepare(context, known?.compressor(level: level)) else { return nil }
         }
-        // One byte less than the content, so that zstd stops if compression does not save space.
+        // Give zstd an output buffer one byte shorter than the content, so that it fails if compression saves nothing.
         let capacity = content.count - 1
         var failed = false
         let frame = unsafe [UInt8](unsafeUninitializedCapacity: capacity) { output, count in
@@ -89,7 +89,7 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
         return failed ? nil : frame
     }
 
-    /// Sets the dictionary of a context, without its number in the frame; returns false on failure.
+    /// Makes a compression context use `dictionary` without writing its ID into frames; returns false on failure.
     private func prepare(_ context: OpaquePointer, _ dictionary: OpaquePointer?) -> Bool {
         guard let dictionary = unsafe dictionary else { return false }
         let results = unsafe [
@@ -101,7 +101,7 @@ package struct ZstdError: Error, Sendable, Hashable, CustomStringConvertible {
 
     /// Decompresses `frame`, which must be a single frame with exactly `count` bytes of content.
     ///
-    /// `count`: Determines the allocated memory, so the caller must limit it.
+    /// `count`: The number of bytes that are allocated for the result, so the caller must limit it.
     /// `dictionary`: The number of the dictionary with which the frame was compressed; nil for none.
     package func decompress(_ frame: Span<UInt8>, count: Int, dictionary: UInt32? = nil) throws(ZstdError) -> [UInt8] {
         let known = dictionary.flatMap { number in dictionaries.withLock { $0[number] } }

@@ -3,7 +3,8 @@ private import CZstd
 extension FrameCodec {
     /// Describes a feature of a frame that ``compress(_:level:dictionary:)`` never uses; nil for a normal frame.
     ///
-    /// Such a frame can still be read. Decompress it first, which verifies its header.
+    /// A frame with such a feature can still be decompressed. Decompress the frame before calling this function, which
+    /// assumes a valid header.
     package static func oddity(of frame: Span<UInt8>) -> String? {
         let length = unsafe frame.withUnsafeBytes { unsafe ZSTD_findFrameCompressedSize($0.baseAddress, $0.count) }
         guard length == frame.count else { return "additional bytes after the zstd frame, or a second frame" }
