@@ -12,7 +12,7 @@ package struct HTTPAddress: Sendable, Equatable {
     }
 
     package let url: URL
-    /// The URL for the request; only characters beyond ASCII are encoded.
+    /// The URL as it is sent in a request: the given text, with only its non-ASCII characters percent-encoded.
     package let text: String
 
     /// Parses an `http` or `https` URL; whitespace around it is ignored.
@@ -40,7 +40,7 @@ extension Unicode.Scalar {
 }
 
 extension URL {
-    /// The reason why nothing can be posted to this address; nil if it is valid.
+    /// Why this URL cannot be the target of an HTTP request, such as a missing host; nil if it is valid.
     package var postFault: String? {
         guard let scheme = scheme?.lowercased(), scheme == "http" || scheme == "https" else {
             return "it does not begin with http:// or https://"

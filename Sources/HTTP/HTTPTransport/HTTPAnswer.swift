@@ -29,7 +29,9 @@ extension CurlResponse {
     /// (insufficient storage) and 509 (bandwidth limit exceeded).
     var isTemporaryError: Bool { isGatewayError || [408, 425, 429, 507, 509].contains(status) }
 
-    /// The misconfiguration behind a response that any request would get, whatever its writes; nil for other responses.
+    /// A description of the misconfiguration that this response indicates, such as rejected credentials.
+    ///
+    /// Any request would get such a response, whichever writes it contains. The value is nil for all other responses.
     var configurationError: String? {
         switch status {
         case 401...403: "The server rejected the credentials: check the token and the client certificate"

@@ -11,7 +11,7 @@ public struct HTTPClientTLS: Sendable, Hashable {
     public var authorityPath: String?
     /// The file of the client's certificate, followed by its chain; nil to send none.
     public var certificatePath: String?
-    /// The file of that certificate's key, without a password; nil if the key is in the certificate's file.
+    /// The file of the client certificate's unencrypted private key; nil if the key is in the certificate's file.
     public var privateKeyPath: String?
 
     /// Creates settings; by default, the system's authorities are trusted, and no certificate is sent.
@@ -21,7 +21,7 @@ public struct HTTPClientTLS: Sendable, Hashable {
         )
     }
 
-    /// Reads the files.
+    /// Reads the PEM files of the trusted authorities and of the client's certificate and key; nil for unset ones.
     package func read() throws(TextFile.Fault) -> (authority: [UInt8]?, identity: (certificate: [UInt8], key: [UInt8])?)
     {
         var authority: [UInt8]?

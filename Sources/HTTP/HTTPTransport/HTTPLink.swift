@@ -14,7 +14,7 @@ public final class HTTPLink: ControllerLink {
     private let urls: [URL]
     private let headers: [String: String]
     private let tls: HTTPClientTLS
-    /// The index of the address for the next message.
+    /// The index in `urls` of the URL to which the next message is posted.
     private let current = Lock(0)
 
     /// Creates a link.

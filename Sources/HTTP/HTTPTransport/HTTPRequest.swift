@@ -4,7 +4,7 @@ internal import Holdfast
 package import TextFormats
 
 extension CurlRequest {
-    /// Creates a request with the user's headers, which can replace the `type` of the body.
+    /// Creates a request with the user's `headers`; `type` is the `Content-Type` unless those headers set one.
     ///
     /// `text`: The URL as it is sent, if that differs from `url`.
     ///
@@ -43,7 +43,8 @@ package enum HTTPHeader {
 
     /// Parses headers, one on each line; the values of a repeated header are joined.
     ///
-    /// `source`: Where the text is from, for the error. That quotes no line, because it may be a secret.
+    /// `source`: The origin of the text, such as a file name, for the error message. The message never quotes the
+    /// invalid line, which may contain a secret.
     package static func parse(_ file: TextFile, from source: String) throws(TextFile.Fault) -> [String: String] {
         var headers: [String: String] = [:]
         for (number, line) in file.lines {
@@ -60,6 +61,6 @@ package enum HTTPHeader {
 }
 
 extension [String: String] {
-    /// The name under which a header is already present, in any case; otherwise `name` itself.
+    /// Returns the key that equals `name` when letter case is ignored, or `name` itself if there is no such header.
     func name(_ name: String) -> String { keys.first { $0.lowercased() == name.lowercased() } ?? name }
 }

@@ -75,7 +75,7 @@ public struct HTTPSink: ReplayTarget {
     public var epoch: @Sendable () -> UInt64?
     /// The certificate authority and the client certificate for an `https` address.
     public var tls = HTTPClientTLS()
-    /// The encoding of the values.
+    /// How the values of writes are encoded in the JSON lines of a request body.
     package var values = ValueForm.base64
     /// A file with headers that replace or add to ``headers``; it is read for each request.
     package var headersPath: String?
@@ -131,7 +131,7 @@ public struct HTTPSink: ReplayTarget {
     ///   the address is invalid, `CancellationError`, or an error that quotes the response if the region refuses the
     ///   batch.
     public func send(_ batch: ReplayBatch) async throws {
-        // No timeout here, because the service cancels a send that takes too long.
+        // This call sets no timeout, because `ReplayService` cancels a send that takes too long.
         try judge(try await answer(to: try request("POST", batch, body: batch.jsonLines(values: values))))
     }
 
@@ -163,10 +163,10 @@ public struct HTTPSink: ReplayTarget {
         guard try await answersOtherMethods(isBehindProxy: (try? result.get()) != nil) else { throw failure }
     }
 
-    /// Whether the service is running even though it has closed the connection on an empty batch.
+    /// Whether the receiver responds to other HTTP methods, and so is running, although it dropped a `POST` probe.
     ///
-    /// A receiver that was written for `OPTIONS` probes can fail in that way. Proxies often respond to `OPTIONS`
-    /// themselves, to refuse it or for CORS, so behind a proxy a `GET` must get through too.
+    /// A receiver that expects `OPTIONS` probes may close the connection when it gets an empty batch. Proxies often
+    /// respond to `OPTIONS` themselves, to refuse it or for CORS, so behind a proxy a `GET` must get through too.
     private func answersOtherMethods(isBehindProxy: Bool) async throws -> Bool {
         for method in isBehindProxy ? ["GET", "OPTIONS"] : ["OPTIONS"] {
             guard let status = try? await probe(by: method).get().status else { return false }
@@ -186,12 +186,12 @@ public struct HTTPSink: ReplayTarget {
         }
     }
 
-    /// ``headers``, with those of the file at ``headersPath``.
+    /// Returns ``headers`` merged with the headers in the file at ``headersPath``, which take precedence.
     package func readHeaders() throws(TextFile.Fault) -> [String: String] {
         guard let headersPath else { return headers }
         let name = "'\(printable(headersPath))'"
         let read = try HTTPHeader.parse(try TextFile(reading: headersPath), from: name)
-        // A file that is being rewritten is empty for a moment.
+        // Reject an empty file instead of sending without its headers: a file is briefly empty while it is rewritten.
         guard !read.isEmpty else { throw TextFile.Fault("The file \(name) has no header") }
         var all = headers
         for (name, value) in read { all[all.name(name)] = value }
@@ -276,7 +276,8 @@ extension HTTPSink: NegotiatingTarget {
         case 425 where options.after != nil:
             throw BatchDeclined(.order, "\(what): it has not applied the preceding batch")
         case 200..<300 where options.isCompressed && !features.acceptsZstd:
-            // A receiver of another version may have stored the body without decoding it.
+            // A receiver that does not announce zstd may have stored the compressed body without decoding it, so its
+            // 2xx status must not count as a delivery.
             throw BatchDeclined(.encoding, "\(what) to a compressed batch, but without 'Accept-Encoding: zstd'")
         default: try judge(answer)
         }

@@ -7,20 +7,20 @@ internal import TextFormats
 
 /// Reads and changes the store of a `holdfast-node` through its HTTP API; each call blocks until the response.
 package struct NodeClient: Sendable {
-    /// An excerpt and one more row, in base64.
+    /// The size limit of a response, which has room for the largest `RowExcerpt` plus one row, encoded in base64.
     private static let responseBytesMax = 4 * RowExcerpt.bytesMax
 
     private let base: String
     private let headers: [String: String]
     private let tls: HTTPClientTLS
 
-    /// `address`: The URL of the API, to which the routes are appended.
+    /// Creates a client for the API at `address`, the base URL to which each route's path is appended.
     package init(_ address: HTTPAddress, token: String?, _ tls: HTTPClientTLS) {
         base = String(address.text.reversed().drop { $0 == "/" }.reversed())
         (headers, self.tls) = (token.map { ["Authorization": "Bearer \($0)"] } ?? [:], tls)
     }
 
-    /// Fetches rows of the last commit, and the description of the process that has the store open.
+    /// Fetches raw table rows as of the store's last commit, and a description of the process that has the store open.
     package func read(_ request: RowExcerpt.Request) throws(HoldfastError) -> (excerpt: RowExcerpt, owner: String?) {
         let body = try post("/read", request.json.text, seconds: 60, isChange: false)
         do throws(JSONError) {
@@ -84,7 +84,8 @@ package struct NodeClient: Sendable {
             throw HoldfastError(code: .invalidConfiguration, message: "\(error)")
         }
         (request.silenceSecondsMax, request.wholeBodyBytesMax) = (seconds, Self.responseBytesMax)
-        // A repeated append of writes without an identity would queue them twice.
+        // Send changes on a new connection, because libcurl resends a request if a reused connection closes. Resending
+        // an append of writes that have no identity would queue them twice.
         request.needsNewConnection = isChange
         request.download = download
         switch Self.send(request) {
@@ -96,7 +97,10 @@ package struct NodeClient: Sendable {
         }
     }
 
-    /// Waits on a thread outside the cooperative pool, because the caller may be blocking that pool's only thread.
+    /// Sends a request, and blocks the calling thread until the response arrives.
+    ///
+    /// The request's task runs outside Swift's cooperative pool, because the caller may be blocking that pool's only
+    /// thread.
     private static func send(_ request: CurlRequest) -> Result<CurlResponse, CurlError> {
         let (result, done) = (Lock<Result<CurlResponse, CurlError>?>(nil), DispatchSemaphore(value: 0))
         Task(executorPreference: executor) {
