@@ -13,7 +13,7 @@ package struct APIRequest: Sendable {
         package var hasValidToken: Bool { if case .token = self { true } else { false } }
     }
 
-    /// The maximum size of a request body.
+    /// The maximum size of a request body in bytes.
     package static let bodyBytesMax = 96 << 20
 
     package let method: String
@@ -25,7 +25,7 @@ package struct APIRequest: Sendable {
     package var body: [UInt8]
     package var access = Access.missingToken
 
-    /// `target`: The path with the query.
+    /// Creates a request; `target` is the URL's path, followed by its query string if it has one.
     package init(_ method: String, _ target: String, from client: String = "an unknown address", body: [UInt8] = []) {
         (self.method, self.client, self.body) = (method, client, body)
         let parts = target.split(separator: "?", maxSplits: 1, omittingEmptySubsequences: false)
@@ -33,7 +33,7 @@ package struct APIRequest: Sendable {
         query = Query(parts.count > 1 ? parts[1] : "")
     }
 
-    /// The request and its sender, for the log and the history.
+    /// A description of who sent which request (token name, method, path and address), for the log and the history.
     var caller: String {
         guard case .token(_, let name?) = access else { return "\(method) \(path) from \(client)" }
         return "\(name), \(method) \(path) from \(client)"

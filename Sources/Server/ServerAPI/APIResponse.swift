@@ -10,7 +10,7 @@ package struct APIResponse: Sendable {
         case file(File, size: Int)
     }
 
-    /// A list response is cut off after the entry that brings it to this size.
+    /// The size in bytes at which a list of entries or dead letters ends; the entry that reaches it is still included.
     static let listBytes = 1 << 20
 
     package var status: Int
@@ -23,10 +23,10 @@ package struct APIResponse: Sendable {
         (self.status, headers, self.body) = (status, ["Content-Type": type], .bytes(body))
     }
 
-    /// One JSON object, or a list of them.
+    /// Returns a response whose body is one JSON value.
     static func json(_ json: JSON, _ status: Int = 200) -> Self { lines([json], status) }
 
-    /// Several objects, one per line.
+    /// Returns a response whose body is JSON lines, with one object per line.
     static func lines(_ objects: [JSON], _ status: Int = 200) -> Self {
         var text: [UInt8] = []
         for object in objects {
@@ -36,7 +36,7 @@ package struct APIResponse: Sendable {
         return Self(status, type: "application/json", text)
     }
 
-    /// The contents of a file that no longer changes.
+    /// Returns a response that streams the file at `path`, which must not change any more.
     static func file(at path: String) throws(SystemError) -> Self {
         let file = try File(regular: path, 0)
         var response = Self(type: "application/octet-stream", [])

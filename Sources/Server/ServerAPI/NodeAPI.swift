@@ -52,13 +52,15 @@ package struct NodeAPI: Sendable {
         }
     }
 
-    /// Performs a command, fenced by the request's `epoch` parameter.
+    /// Performs a command; if the request has an `epoch` parameter, the command fails unless that epoch is current.
     @discardableResult
     func perform(_ command: FailoverCommand, _ request: APIRequest) async throws -> FailoverOutcome {
         try await backend.requireTarget().perform(command, if: try request.query.context())
     }
 
-    /// Checks the epoch condition of a request that changes neither the deployment nor a queue.
+    /// Throws `staleEpoch` if the request has an `epoch` parameter that is not the current epoch.
+    ///
+    /// This is for checks outside a command. A command checks the epoch itself, inside its transaction.
     func checkEpoch(_ request: APIRequest) async throws {
         let context = try request.query.context()
         if context.ifEpoch != nil { try context.check(try await backend.requireTarget().newest()) }

@@ -3,9 +3,9 @@ internal import Holdfast
 internal import RaftApply
 internal import TextFormats
 
-/// The parameters of a request.
+/// The parameters in the query string of a request's URL.
 struct Query: Sendable {
-    /// In order; a name can be repeated.
+    /// The decoded parameters, in the order of the query string; a name can be repeated.
     let items: [(name: String, value: String)]
 
     init(_ text: Substring) {
@@ -44,7 +44,7 @@ struct Query: Sendable {
         return number
     }
 
-    /// The form in which to return values.
+    /// The encoding of values in the response, from the `values` parameter; by default only their length and hash.
     func valueForm() throws -> ValueForm {
         guard let name = self["values"] else { return .lengthAndHash }
         guard let form = ValueForm(rawValue: name) else {
@@ -64,7 +64,7 @@ struct Query: Sendable {
         return try names.map { try BodyFields.region($0.json) }
     }
 
-    /// The fencing condition from the `epoch` parameter.
+    /// Returns a command context that makes the command fail unless the `epoch` parameter, if any, is current.
     func context() throws -> FailoverCommand.Context { FailoverCommand.Context(ifEpoch: try number("epoch")) }
 
     func consistency() throws -> ReadConsistency {

@@ -9,7 +9,7 @@ package struct Tokens: Sendable {
 
     private let all: [Entry]
 
-    /// Parses lines of a role, a token, and optionally `name=NAME` and a comment.
+    /// Parses a token file, in which each line has a role, a token, and optionally `name=NAME` and a comment.
     ///
     /// If an invalid line contains a token from `old`, that token stays valid, so that a typo does not lock out its
     /// clients.
@@ -20,7 +20,7 @@ package struct Tokens: Sendable {
         var faults: [String] = []
         for (number, line) in file.lines {
             let parts = line.split(whereSeparator: \.isWhitespace)
-            // A token may begin with the comment sign.
+            // A token may begin with `#`, so only a word after the first two can start a comment.
             let words = parts.prefix(2) + parts.dropFirst(2).prefix { !$0.hasPrefix("#") }
             let name = words.count == 3 ? words[2].wholeMatch(of: /name=(.{1,64})/).map { String($0.output.1) } : nil
             guard words.count == 2 || name != nil, let role = Role(rawValue: String(words[0])) else {
@@ -50,7 +50,7 @@ package struct Tokens: Sendable {
         return (Tokens(all: all), faults.first)
     }
 
-    /// The token that this process sends to other replicas: the first one.
+    /// The first token of the file, with which this process authenticates itself to other replicas.
     package var own: String { all.first.map { String(decoding: $0.token, as: UTF8.self) } ?? "" }
 
     /// Authenticates an `Authorization` header; a token that is listed twice gets the higher of its roles.

@@ -7,13 +7,13 @@ package protocol Backend: Sendable {
     /// The node's name.
     var name: String { get }
     var logger: Logger { get }
-    /// A directory on the disk of the store.
+    /// A directory on the store's file system, used to measure the free disk space.
     var path: String { get }
-    /// The target that executes commands; nil while a local node has no store.
+    /// The interface through which commands are executed on the store; nil while a local node has no store.
     var target: (any ControlTarget)? { get }
     /// The error that has stopped the store; nil while it works.
     var failure: HoldfastError? { get }
-    /// The parts that only a replica has; nil for a local store.
+    /// This backend as a `ReplicaBackend`, for operations that only replicas support; nil for a local store.
     var replicated: ReplicaBackend? { get }
 
     /// Waits until reads satisfy the consistency level.
@@ -25,7 +25,7 @@ package protocol Backend: Sendable {
     /// Creates a temporary directory for a copy of the store, which the caller removes.
     func makeRoomForCopy() async throws(HoldfastError) -> String
 
-    /// Creates the store for the first `/configure` unless it exists; returns whether it did.
+    /// Creates the store for the first `/configure` request; returns false if the store already exists.
     func create(_ change: () throws -> DeploymentChange) async throws -> Bool
 }
 
@@ -34,7 +34,7 @@ extension Backend {
     var appliedIndex: UInt64 { replicated?.replica.stateMachine.applied.index ?? 0 }
     /// Whether this node delivers the queues, which only a local node or the leader does.
     var isSending: Bool { replicated?.replica.isLeading ?? true }
-    /// The time from which the ages of entries are computed.
+    /// The store's current time, against which the ages of queued entries are measured.
     var time: Timestamp { replicated?.replica.stateMachine.time ?? target?.now ?? Timestamp(milliseconds: 0) }
 
     func requireTarget() throws(HoldfastError) -> any ControlTarget {

@@ -25,7 +25,10 @@ package final class LocalBackend: Backend {
     package var logger: Logger { options.logger }
     package var replicated: ReplicaBackend? { nil }
 
-    /// As on replicas, a delivery to the primary is not a heartbeat, since it does not prove that it serves clients.
+    /// The interface through which commands are executed on the store; nil until the store exists.
+    ///
+    /// As on replicas, a successful delivery to the primary region does not count as its heartbeat, because it does not
+    /// prove that the region is serving clients.
     package var target: (any ControlTarget)? { controller.withLock { $0 }.map { LocalQueues($0, hearsPrimary: false) } }
 
     package var failure: HoldfastError? {
@@ -40,7 +43,10 @@ package final class LocalBackend: Backend {
         return try await target.read { (view) throws(HoldfastError) in try ReplicaView(view, index: 0) }
     }
 
-    /// Uses `TMPDIR` or `/var/tmp`, because a store's directory must hold no other files and `/tmp` is often a tmpfs.
+    /// Creates a temporary directory for a copy of the store in `TMPDIR`, or else in `/var/tmp`.
+    ///
+    /// The store's own directory must hold no other files, and `/tmp` is often a tmpfs, which would keep the copy in
+    /// memory.
     package func makeRoomForCopy() throws(HoldfastError) -> String {
         let parent = ProcessInfo.processInfo.environment["TMPDIR"] ?? "/var/tmp"
         let scratch = parent + "/holdfast-backup-\(UInt64.random(in: 0...(.max)))"
@@ -54,7 +60,8 @@ package final class LocalBackend: Backend {
             guard target == nil else { return false }
             let change = try change()
             var configuration = change.configuration
-            // Apply this default now. Otherwise the failure detector would add it just after the response.
+            // Set the default for `detectorPauseAfterMilliseconds` now. Otherwise the failure detector would set it,
+            // and so change the configuration, just after `/configure` has responded.
             configuration.detectorPauseAfterMilliseconds =
                 configuration.detectorPauseAfterMilliseconds ?? configuration.suspectAfterMilliseconds
             let created = try await RegionFailoverController.create(
@@ -75,13 +82,13 @@ package final class LocalBackend: Backend {
             do {
                 if FileSystem.exists(path + "/" + DataFile.name) { try await exclusively { try await openIfPresent() } }
             } catch let error as HoldfastError where error.code == .inUse {
-                // The program that has created the store has not closed it yet.
+                // Another program has created the store and still has it open, so try again in the next iteration.
             }
         }
         guard let controller = controller.withLock({ $0 }), let target else { return }
         try await withThrowingDiscardingTaskGroup { group in
             group.addTask { try await work(target) }
-            // The node is not the region's own service, so it must not send heartbeats on the region's behalf.
+            // The node is not the application of the local region, so it must not send heartbeats for that region.
             if let failure = await controller.tickUntilCancelled(isLocalAlive: false) { throw failure }
         }
     }
@@ -94,7 +101,8 @@ package final class LocalBackend: Backend {
             let opened = try await RegionFailoverController.open(at: path, options: options)
             controller.withLock { $0 = opened }
         } catch {
-            // If the directory once had a store, creating a new one would hide the data loss.
+            // Ignore the error only if the directory never had a store. If it had one, creating a new store would hide
+            // the data loss.
             guard error.code == .notFound, error.reason == nil else { throw error }
         }
     }

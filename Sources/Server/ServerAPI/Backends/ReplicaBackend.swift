@@ -5,7 +5,7 @@ package import TextFormats
 
 /// A replica's access to the replicated log and to the other replicas.
 package protocol Cluster: Sendable {
-    /// The addresses of the log's servers, and the prefix of its keys.
+    /// The addresses of the etcd servers that store the replicated log, and the prefix of the log's keys in etcd.
     var place: (endpoints: [String], prefix: String) { get }
 
     /// The index of the log's last entry.
@@ -16,7 +16,7 @@ package protocol Cluster: Sendable {
     /// Sends a `GET` to another replica; returns nil if it fails or times out.
     func get(_ url: String, within milliseconds: Int64) async -> JSON?
     func publishSnapshot(of replica: Replica) async throws(HoldfastError)
-    /// The path of a snapshot that this replica offers.
+    /// The path of the named snapshot file, which other replicas can download from this one.
     func path(ofSnapshot name: String) -> String
 }
 
@@ -50,7 +50,7 @@ package struct ReplicaBackend: Backend {
         return try replica.stateMachine.makeScratchDirectory()
     }
 
-    /// A replica has its store from the start.
+    /// Always returns false, because a replica creates its store at start-up, before any `/configure` request.
     package func create(_ change: () throws -> DeploymentChange) -> Bool { false }
 
     /// Reads the progress of all replicas; returns nil if the log does not respond in time.

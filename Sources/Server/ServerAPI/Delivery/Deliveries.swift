@@ -21,7 +21,7 @@ package final class Deliveries: Sendable {
         var reason: Reason
         /// The error, including the receiver's own message if it sent one.
         var text: String
-        /// The positions that were sent.
+        /// The queue positions of the entries in the failed batch.
         var positions: ClosedRange<UInt64>
         /// The identity of the first write that was sent.
         var write: WriteIdentity?
@@ -37,7 +37,9 @@ package final class Deliveries: Sendable {
         var failed: [Reason: UInt64] = [:]
         /// The last failure; nil after a successful send.
         var failure: Failure?
-        /// The last refusal in the log: its position, whether the write was sent alone, and when it was logged.
+        /// The last refusal that was logged, used to suppress repeated log messages.
+        ///
+        /// It consists of the batch's first position, whether the batch had only one write, and the time of logging.
         var logged: (position: UInt64, isAlone: Bool, at: Int64)?
     }
 
@@ -49,7 +51,7 @@ package final class Deliveries: Sendable {
 
     package init(_ receivers: Receivers, _ logger: Logger) { (self.receivers, self.logger) = (receivers, logger) }
 
-    /// Returns a target that sends to `target`, and records the results.
+    /// Wraps `target` so that the result of each send is recorded in this object.
     func watching(_ target: any NegotiatingTarget, _ store: ReplayStore) -> any ReplayTarget {
         WatchedTarget(target: target, deliveries: self, store: store)
     }
@@ -108,7 +110,7 @@ package final class Deliveries: Sendable {
         case let error as ReplayMisdirected: return (.misdirected, error.description)
         case is BatchDeclined: return nil
         case is CancellationError:
-            // The current task is cancelled and cannot read from the store, so use a new one.
+            // The current task is cancelled and cannot read from the store, so read the send timeout in a new task.
             let settings = await Task { try? await store.replaySettings(for: region) }.value
             guard let most = settings?.timeoutMilliseconds, milliseconds >= Int64(most) else { return nil }
             return (.timeout, "no response within \(most) ms")
@@ -139,7 +141,7 @@ package final class Deliveries: Sendable {
             if reason == .refused { region.logged = (batch.first, isAlone, now) }
             return true
         }
-        // The replay service logs every other failure.
+        // Log only refusals here, because `ReplayService` logs all other kinds of failure.
         if reason == .refused, isNews { log(failure, batch.region) }
     }
 
@@ -168,7 +170,7 @@ package final class Deliveries: Sendable {
 
     /// Returns the last failure and the failure counts of each region that has a receiver.
     ///
-    /// A failure is reported until its first write has left the queue, for example as a dead letter.
+    /// A failure is reported until the failed batch's first write leaves the queue, for example as a dead letter.
     func all(_ queues: [QueueStatistics]) -> [(region: RegionID, failure: Failure?, failed: [Reason: UInt64])] {
         let heads = Dictionary(queues.map { ($0.region, $0.headPosition) }) { first, _ in first }
         let names = receivers.current.keys.sorted()

@@ -3,7 +3,7 @@ package import Holdfast
 private import Platform
 package import TextFormats
 
-/// How the node reaches a region.
+/// The URL, headers and TLS settings with which the node delivers writes to one region.
 package struct Receiver: Sendable, Equatable {
     package var address: HTTPAddress
     package var headers: [String: String] = [:]
@@ -19,7 +19,7 @@ package struct Receiver: Sendable, Equatable {
         return sink
     }
 
-    /// Throws if a file cannot be used.
+    /// Throws if the headers file or one of the TLS files is unreadable or invalid.
     package func checkFiles() throws(TextFile.Fault) { _ = try (sink.readHeaders(), tls.read()) }
 }
 

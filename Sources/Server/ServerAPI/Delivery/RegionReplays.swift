@@ -10,7 +10,7 @@ package struct RegionReplays: Sendable {
 
     private static let pollInterval = Duration.milliseconds(200)
 
-    /// `member`: The node's name, which is sent to the receivers.
+    /// Creates the replays of one node; `member` is the node's name, which receivers get in `Holdfast-Member`.
     package init(_ target: any ControlTarget, member: String, _ deliveries: Deliveries) {
         (self.target, self.member, self.deliveries) = (target, member, deliveries)
     }
@@ -65,7 +65,7 @@ package struct RegionReplays: Sendable {
                 graceMilliseconds: 5000
             ).run()
         } catch let error as HoldfastError where error.code == .unknownRegion {
-            // The region was removed, and can be added again.
+            // The region was removed from the deployment. `follow` restarts its replay if it is added again.
         }
     }
 

@@ -7,7 +7,7 @@ internal import TextFormats
 final class QueueHistory: Sendable {
     /// The statistics of all queues at one moment.
     struct Sample: Sendable {
-        /// The time on the monotonic clock.
+        /// When the sample was taken, in milliseconds on the monotonic clock.
         var milliseconds: Int64
         var queues:
             [(region: String, entries: UInt64, oldestMilliseconds: Int64, accepted: UInt64, acknowledged: UInt64)]
@@ -19,7 +19,8 @@ final class QueueHistory: Sendable {
     /// Takes samples until the task is cancelled.
     func follow(_ backend: any Backend) async throws {
         while true {
-            // Skip samples during catch-up, when hours of writes are applied in seconds and would distort the rates.
+            // Take no samples while the replica catches up with the log: it then applies hours of writes in seconds,
+            // which would distort the rates.
             if backend.replicated?.replica.catchingUpTo == nil, let queues = try? await backend.view(.local).queues {
                 let sample = sample(queues, at: backend.time)
                 samples.withLock { $0 = $0.suffix(Self.samplesMax - 1) + [sample] }
@@ -37,7 +38,7 @@ final class QueueHistory: Sendable {
         )
     }
 
-    /// One object for each queue and sample, the oldest first, and `newest` last.
+    /// Returns the stored samples followed by `newest`, oldest first, as one JSON object per queue and sample.
     func json(and newest: Sample) -> JSON {
         let earlier = samples.withLock { $0 }.filter { $0.milliseconds < newest.milliseconds }
         let rows = (earlier + [newest]).flatMap { sample in

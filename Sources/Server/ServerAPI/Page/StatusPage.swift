@@ -10,7 +10,7 @@ enum StatusPage {
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; "
         + "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-    /// The static files contain no data, so they need no token; the page prompts for one itself.
+    /// The routes of the page's static files, which contain no data and so need no token; the page prompts for one.
     static let routes = [
         route("/", "html", PackageResources.page_html), route("/page.css", "css", PackageResources.page_css),
         route("/page.js", "javascript", PackageResources.page_js),
@@ -28,7 +28,7 @@ enum StatusPage {
 }
 
 extension NodeAPI {
-    /// The status, with its problems and the last hour of each queue.
+    /// Builds the response to `/overview`: the status, its problems, and the last hour of each queue's statistics.
     func overview() async throws -> JSON {
         let status = try await status()
         let problems = try JSONDecoder().decode(ClusterStatus.self, from: Data(status.line.utf8)).problems(

@@ -107,7 +107,9 @@ private struct DeadLetterRequest {
         .object([("region", region.json)] + counts.all + [("dead", try await store.statistics(of: region).dead.json)])
     }
 
-    /// Validates the selection and returns the store; throws if it is missing or a position has no dead letter.
+    /// Returns the store after checking the request's epoch and its selection of dead letters.
+    ///
+    /// Throws if the request has no explicit selection, or selects a position at which there is no dead letter.
     private func checkedStore() async throws -> ReplayStore {
         // Report a stale epoch before any other error. The commands check it again inside their transactions.
         try await api.checkEpoch(request)
@@ -132,7 +134,7 @@ private struct DeadLetterRequest {
 }
 
 extension DeadLetter {
-    /// The letter, with the same names as in the output of `holdfast dlq`.
+    /// The dead letter as a JSON object, with the same field names as in the output of `holdfast dlq`.
     fileprivate func json(_ form: ValueForm) -> JSON {
         .object(
             [

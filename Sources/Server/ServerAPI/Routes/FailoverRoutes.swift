@@ -114,7 +114,10 @@ extension NodeAPI {
         return machine.plan(view.queues, hasWAL: hasWAL, now: backend.time)
     }
 
-    /// Returns the plan with the next command: the failover, or a heartbeat that makes a silent region eligible.
+    /// Returns the failover plan as JSON, with the `curl` command that the operator should run next.
+    ///
+    /// That command starts the failover. If no region can be promoted, it instead sends a heartbeat for a region that
+    /// would be eligible if it were not silent.
     fileprivate func planWithCommand(_ consistency: ReadConsistency) async throws -> JSON {
         let plan = try await plan(consistency)
         let path =
@@ -151,7 +154,8 @@ extension NodeAPI {
             else {
                 throw error
             }
-            // Include the next command, so that an operator can act on this response alone during an incident.
+            // Add the command that the operator should run next to the error, so that no further request is needed to
+            // find it during an incident.
             return .json(.object([("error", .object(error.members + [("next", next)]))]), error.httpStatus)
         }
     }

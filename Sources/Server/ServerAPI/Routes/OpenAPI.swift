@@ -37,7 +37,8 @@ enum OpenAPI {
             parameters.append(["name": "name", "in": "path", "required": true, "schema": Schema.text.json])
         }
         let body = content(route.body).map { ["required": true, "content": $0] as JSONFields }
-        // The empty requirement makes the token optional, because a node without a token file needs none.
+        // In OpenAPI, an empty security requirement (`[:]`) makes the token optional. A node without a token file needs
+        // no token.
         let security = route.role.map { [["token": [$0.rawValue]], [:]] as [JSONFields] }
         return [
             "summary": route.summary, "parameters": parameters, "requestBody": body, "responses": responses(route),

@@ -241,7 +241,8 @@ extension NodeAPI {
         let (from, key) = (try query.number("from"), query["key"].map { Array($0.utf8) })
         let store = try await backend.store(try query.consistency())
         guard from != nil || key != nil else {
-            // Like a replay, this records a damaged block at the head as lost, so that a client can get past it.
+            // Like a replay, `readHead` records a damaged block at the head of the queue as lost, so that the client
+            // can read the entries after it.
             let head = try await backend.requireTarget().readHead(
                 region,
                 from: nil,

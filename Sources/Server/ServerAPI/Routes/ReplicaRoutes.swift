@@ -78,7 +78,7 @@ extension NodeAPI {
 }
 
 extension ReplicaBackend {
-    /// The digest that was stored at an index; waits until this replica has applied the index.
+    /// Responds with the state digest that was stored at a log index, after waiting for this replica to apply it.
     fileprivate func digest(at index: UInt64) async throws -> APIResponse {
         try await replica.wait(for: .index(index))
         guard let digest = try await replica.stateMachine.storedDigests()[index] else {

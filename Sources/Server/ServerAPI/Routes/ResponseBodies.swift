@@ -23,7 +23,7 @@ extension DrainReceipt {
 }
 
 extension FailoverMachine {
-    /// The deployment and its queues, as of one index.
+    /// The response to `GET /state`: the deployment and its queues, as of the log index of `view`.
     func json(_ view: ReplicaView, member: String) throws -> JSON {
         .object([
             ("member", .string(member)), ("index", .unsigned(view.index)), ("epoch", .unsigned(epoch)),

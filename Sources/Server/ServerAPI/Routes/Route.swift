@@ -1,6 +1,8 @@
 internal import Holdfast
 
-/// A route of the HTTP API, from which dispatch, authorisation, parameter checks and the OpenAPI document derive.
+/// A route of the HTTP API.
+///
+/// Dispatch, authorisation, parameter checks and the OpenAPI document are all derived from these descriptions.
 struct Route: Sendable {
     typealias Handler = @Sendable (NodeAPI, APIRequest) async throws -> APIResponse
 
@@ -14,7 +16,7 @@ struct Route: Sendable {
     }
 
     let method: String
-    /// Ends with `{name}` if the last component is a parameter.
+    /// The URL path of the route, which ends with `{name}` if its last component is a parameter.
     let path: String
     /// The minimum role that a client needs; nil if the route needs no token.
     let role: Role?
@@ -93,7 +95,8 @@ struct Route: Sendable {
                 throw BadRequest("'\(name)' is given twice. Nothing was changed.")
             }
         }
-        // `curl -d epoch=3` puts the parameter in the body, where it would be ignored.
+        // Reject a body that the route does not use: `curl -d epoch=3` puts the parameter in the body, where it would
+        // be ignored.
         guard method == "POST", case .empty = body else { return }
         let text = String(decoding: request.body.prefix(64), as: UTF8.self).filter { !$0.isWhitespace }
         guard !["", "{}", "null"].contains(text) else { return }

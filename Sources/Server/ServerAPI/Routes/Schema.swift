@@ -45,7 +45,7 @@ struct Schema: Sendable, ExpressibleByDictionaryLiteral {
     }
 }
 
-// The objects that several routes share.
+// The schemas of the JSON objects that several routes share.
 extension Schema {
     static let error: Self = ["error": ["code": .text, "message": .text, "region?": .region]]
     static let lead: Self = ["epoch": .count, "actingPrimary": .region]

@@ -7,9 +7,9 @@ package struct ClusterProgress: Sendable {
         var report: MemberReport
         /// The address of its HTTP API; nil if the replica has not registered one.
         var address: String?
-        /// How many log entries its synced state is behind that of the most advanced replica.
+        /// The number of log entries by which this replica's synced state is behind the most advanced replica's.
         var lag: UInt64
-        /// How much older its report is than the newest one.
+        /// How much older this replica's last progress report is than the newest report of any replica.
         var silentMilliseconds: Int64
     }
 
@@ -20,7 +20,7 @@ package struct ClusterProgress: Sendable {
     /// Every replica, sorted by name.
     var members: [Member]
 
-    /// `addresses`: The HTTP APIs of the replicas, by name.
+    /// Computes each replica's lag from the `reports`; `addresses` maps replica names to the URLs of their HTTP APIs.
     package init(lastIndex: UInt64, leader: String?, _ reports: [MemberReport], addresses: [String: String]) {
         (self.lastIndex, self.leader) = (lastIndex, leader)
         // Compare with the most advanced replica, and not with the log's end: reports are up to a second old, so every

@@ -6,7 +6,7 @@ package struct ClusterStatus: Decodable {
         var automaticFailover: Bool
     }
 
-    /// The log in etcd.
+    /// Where the replicated log is stored in etcd, and whether etcd accepts writes.
     struct Log: Decodable {
         var endpoints: [String]
         var prefix: String
@@ -20,7 +20,7 @@ package struct ClusterStatus: Decodable {
         var lag: UInt64
         var silentMs: Int64
         var missingSnapshot: UInt64?
-        /// Nil if the replica's version does not report it.
+        /// The replica's disk space; nil if the replica runs a version that does not report it.
         var disk: Disk?
     }
 
@@ -54,22 +54,23 @@ package struct ClusterStatus: Decodable {
         /// Whether the leader has a URL for this region; nil if the leader could not be reached.
         var hasAddress: Bool?
         var delivery: Delivery?
-        /// Nil unless the deployment has a write-ahead log.
+        /// The state of the region's database; nil unless the deployment uses write-ahead replication.
         var database: Database?
-        /// The fraction that is used of the limit that is closest to being reached; nil without limits.
+        /// How full the queue is, as a fraction of whichever of its limits is closest to being reached; nil if it has
+        /// no limits.
         var limitUse: Double?
     }
 
-    /// A region's database, as the write-ahead log knows it.
+    /// The state of a region's database in write-ahead replication.
     struct Database: Decodable {
-        /// Whether a reset of the log waits for it.
+        /// Whether a reset of the write-ahead log is waiting for this region's database to respond.
         var isAwaited: Bool
         /// What is wrong, as the rest of a sentence that begins with "Its database"; nil if nothing is.
         var finding: String?
     }
 
     struct Delivery: Decodable {
-        /// The last failure, while its first write is still queued.
+        /// The last failed send; nil once the first write of that send has left the queue.
         var failure: Failure?
     }
 
@@ -86,14 +87,14 @@ package struct ClusterStatus: Decodable {
 
     struct Certificate: Decodable {
         var path: String
-        /// The time until it expires; negative after that.
+        /// The milliseconds until the certificate expires; negative if it has expired.
         var validMs: Int64
     }
 
     var member: String
     var appliedIndex: UInt64
     var lastIndex: UInt64?
-    /// Nil for a local store, or if the replica runs an older version.
+    /// The location and state of the replicated log; nil for a local store, or if the replica runs an older version.
     var log: Log?
     var leader: String?
     var epoch: UInt64?
@@ -103,9 +104,9 @@ package struct ClusterStatus: Decodable {
     var regions: [Region]
     /// A warning if other machines can reach this node's API without both TLS and authentication; nil otherwise.
     var exposure: String?
-    /// What is wrong with the certificates or tokens of that replica; nil if nothing.
+    /// What is wrong with the certificates or tokens of the node that was queried; nil if nothing is.
     var credentialsProblem: String?
-    /// Why that node does not use its configuration file; nil if it does.
+    /// Why the node that was queried is not using its configuration file; nil if it is.
     var configurationProblem: String?
     // Earlier releases do not send the following fields.
     var mode: String?
@@ -201,10 +202,10 @@ func positionsText(_ failure: ClusterStatus.Failure) -> String {
     failure.first == failure.last ? "position \(failure.first)" : "positions \(failure.first)-\(failure.last)"
 }
 
-/// A size in whole MiB or GiB.
+/// Formats a size in whole MiB, or in whole GiB from 10 GiB on.
 func size(_ bytes: UInt64) -> String { bytes < 10 << 30 ? "\(bytes >> 20) MiB" : "\(bytes >> 30) GiB" }
 
-/// A duration in its largest unit.
+/// Formats a duration as a whole number of one unit, such as `90 ms`, `5 min` or `3 d`.
 func duration(_ milliseconds: Int64) -> String {
     let seconds = max(0, milliseconds) / 1000
     return switch seconds {

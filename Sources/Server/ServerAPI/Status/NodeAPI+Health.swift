@@ -6,15 +6,18 @@ internal import TextFormats
 extension NodeAPI {
     private typealias Obstacle = (reason: String, message: String)
 
-    /// How long etcd may take to return the log's last index, and then the replica to apply it.
+    /// The timeouts of the readiness check: for etcd to return the log's last index, and for the replica to apply the
+    /// log up to that index.
     private static let (logMilliseconds, catchUpMilliseconds): (Int64, Int64) = (1000, 500)
 
-    /// Fails if the store has stopped or the replica is waiting for a snapshot, but not for an etcd outage alone.
+    /// The health check, which fails if the store has stopped or the replica is waiting for a snapshot.
+    ///
+    /// An etcd outage alone does not make it fail.
     func health() -> APIResponse {
         let replica = backend.replicated?.replica
         let missing = replica?.missingSnapshot.map { "waits for a snapshot that is newer than index \($0)" }
         let trouble = backend.failure.map { "stopped: \($0)" } ?? missing
-        // The replica still works, so a failed trim does not change the status code.
+        // A failure to trim the log appears in the text but does not fail the check, because the replica still works.
         let trim = replica?.trimFailure.map { "; the log grows, since it cannot be trimmed: \($0)" } ?? ""
         return .text(
             "\(trouble ?? "good"), applied \(backend.appliedIndex), member \(backend.name)\(trim)\n",

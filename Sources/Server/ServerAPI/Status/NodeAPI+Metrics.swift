@@ -37,6 +37,8 @@ extension NodeAPI {
         return exposition.text
     }
 
+    /// The number of failovers with this reason that this node has carried out.
+    ///
     /// Only one replica counts each failover, so the sum over all replicas is the total.
     private func failovers(_ reason: FailoverReason) -> UInt64 {
         if reason == .automatic, let replicated = backend.replicated { return replicated.replica.automaticFailovers }
@@ -159,7 +161,7 @@ extension ClusterProgress {
 }
 
 extension Deliveries {
-    /// `queues`: The queues that this process sends.
+    /// Adds the metrics of failed sends; `queues` are the queues that this process delivers.
     fileprivate func add(to exposition: inout Exposition, _ queues: [QueueStatistics]) {
         let all = all(queues)
         exposition.add(

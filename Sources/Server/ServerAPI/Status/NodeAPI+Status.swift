@@ -5,7 +5,7 @@ internal import TextFormats
 
 /// The status of all replicas and all regions, as seen from this node.
 extension NodeAPI {
-    /// The timeouts for querying etcd, and then the leader.
+    /// The timeouts for reading the replicas' progress from etcd, and the delivery results from the leader.
     private static let (logMilliseconds, leaderMilliseconds): (Int64, Int64) = (2000, 2000)
 
     func status() async throws -> JSON {

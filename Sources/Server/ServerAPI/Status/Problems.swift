@@ -18,14 +18,15 @@ package struct Problem {
 extension ClusterStatus {
     /// A replica is reported as down if it has not reported its progress for this long.
     private static let silentMilliseconds: Int64 = 10_000
-    /// A certificate is a problem from two weeks before it expires.
+    /// A certificate is reported as a problem once it expires within this time, which is two weeks.
     private static let renewalMilliseconds: Int64 = 14 * 86_400_000
 
     /// Returns all problems, starting with those of the cluster; `address` is the URL that was queried.
     package func problems(_ address: String) -> [Problem] {
         (clusterProblems(address) + nodeProblems + regions.flatMap { problems(of: $0, address) }).map { problem in
             var problem = problem
-            // The commands omit the operator's token and certificate, so they cannot be run unchanged.
+            // The suggested commands lack the token or certificate that this node requires, so they cannot be run
+            // unchanged.
             if needsCredentials == true, !problem.next.hasPrefix("etcdctl") { problem.isCommand = false }
             return problem
         }
@@ -99,7 +100,7 @@ extension ClusterStatus {
 
     private var nodes: String { isLocal ? "the node" : "all replicas" }
 
-    /// The beginning of a command for etcd.
+    /// The `etcdctl` command with its `--endpoints` option, to which a subcommand is appended.
     private var etcdctl: String { "etcdctl --endpoints=\(log?.endpoints.joined(separator: ",") ?? "...")" }
     private var prefix: String { log?.prefix ?? "holdfast/" }
 
@@ -142,7 +143,8 @@ extension ClusterStatus {
             found.contains(problem) ? text(region, address) : nil
         }
         let delivery = ifFound(.paused, paused) ?? ifFound(.noAddress, unaddressed) ?? ifFound(.sendsFail, failing)
-        // A delivery failure already explains a silent secondary, and a database has its own diagnosis.
+        // Do not report a secondary as silent if its delivery failure is reported, which already explains the silence.
+        // Likewise, the diagnosis of a region's database replaces the general advice to resynchronise.
         let silence = region.region == actingPrimary || !found.contains(.sendsFail) ? ifFound(.silent, silent) : nil
         let resync = database(region, address) ?? ifFound(.needsResync, resync)
         return [
@@ -182,9 +184,9 @@ extension ClusterStatus {
 
     private func readmission(_ region: Region, _ address: String) -> Problem? {
         let query = "?region=\(region.region)"
-        // A region that needs a resynchronisation cannot be readmitted before that.
+        // Do not suggest readmission for a region that must be resynchronised first.
         guard !region.needsResync else { return nil }
-        // Under load the queue is never empty, so allow for writes that are in flight.
+        // Under load the queue is never empty, so the suggested command tolerates some queued writes.
         let most = FailoverMachine.advisedMaximumPending(region.entries)
         let pending = region.entries > 0 ? "&maximumPending=\(most)" : ""
         let received =
@@ -326,7 +328,9 @@ extension ClusterStatus.Disk {
 }
 
 extension ClusterStatus.Region {
-    /// The input for the health rules; nil if a newer node has sent an unknown role or state.
+    /// This region's status as a `Health.Region`, from which its problems are derived.
+    ///
+    /// The value is nil if a newer node has sent a role or state that this version does not know.
     fileprivate var health: Health.Region? {
         guard let name = RegionID(utf8: region.utf8), let role = RegionRole(rawValue: role),
             let state = RegionState(rawValue: state)
