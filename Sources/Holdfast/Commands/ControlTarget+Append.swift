@@ -3,8 +3,8 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-// Appends that read and update more than the queues. They run as commands even on a local store, where a plain append
-// does not.
+// Appends from an outbox or to the write-ahead log. They use more of the store's state than the queues, so they run as
+// a `FailoverCommand` even on a local store, where a plain append bypasses the commands.
 
 extension ControlTarget {
     /// Compresses the writes into frames, builds a command from them with `command`, and executes it.

@@ -8,9 +8,10 @@ package import ReplayStore
 extension FailoverCommand {
     /// Executes the command in a transaction.
     ///
-    /// An error before the first change only rejects this command. A later error aborts the whole transaction.
+    /// An error that is thrown before the command has changed anything rejects only this command. A later error aborts
+    /// the whole transaction.
     ///
-    /// `version`: The version that defines the command's effect; a local store always uses the newest.
+    /// `version`: The command version that defines the command's effect; a local store always uses the newest.
     package func execute(
         in transaction: inout StoreTransaction,
         now: Timestamp,
@@ -67,10 +68,10 @@ extension FailoverCommand {
         return .done
     }
 
-    /// Keeps the outcome of a drain below a megabyte.
+    /// The maximum size of the entries that one `drain` command returns, which keeps its outcome below a megabyte.
     private static let drainBytesMax = 768 << 10
 
-    // MARK: The machine
+    // MARK: The failover state machine
 
     /// Executes a command that the failover state machine handles.
     private func change(
@@ -195,7 +196,8 @@ extension FailoverCommand.PendingChangeStep {
             )
             return .count(number, isLast: true)
         case .failover(let failed, let kind, let ifEpoch):
-            // Reject a diverged successor now, rather than after the lease wait, during which no region can write.
+            // If the successor's database has diverged from the write-ahead log, reject the failover now, rather than
+            // after the wait for the leases, during which no region can write.
             if case .failover(let region?, _) = kind, pending[region]?.isDiverged == true { throw .diverged(region) }
             return .count(try machine.closeForFailover(of: failed, kind, ifEpoch: ifEpoch, now: now), isLast: true)
         case .finish(let number):
@@ -214,9 +216,9 @@ extension StoreTransaction {
         return Lead(failover.working)
     }
 
-    /// Validates the frames of a command, and builds the append call from them.
+    /// Validates the compressed writes (`frames`) of an append command, and builds the store's `AppendCall` from them.
     ///
-    /// `compares`: Whether a write with a known identity is compared with the queued write of that identity.
+    /// `compares`: Whether a write whose identity is already queued is checked for having the same content.
     func appendCall(
         _ frames: [LogFrame],
         to regions: [RegionID],
@@ -253,7 +255,7 @@ extension StoreTransaction {
     /// Runs a command of the failover machine, changes the queues accordingly, and records the events.
     ///
     /// `body`: Runs the command. If it throws, the command is rejected and nothing changes.
-    /// `then`: Changes the queues.
+    /// `then`: Makes the matching changes to the queues, after `body` has succeeded.
     mutating func decide(
         now: Timestamp,
         _ body: (inout FailoverMachine, [RegionID: QueueSummary]) throws(FailoverError) -> FailoverOutcome,
@@ -267,7 +269,7 @@ extension StoreTransaction {
         }
         // Later appends in the same transaction are checked against the new epoch.
         core.epoch = epoch
-        // The machine has changed: from here on, an error must abort the transaction.
+        // If the state machine has changed, mark the transaction as changed, so that a later error aborts it.
         if !outcome.events.isEmpty || changesLeases { touch() }
         do throws(HoldfastError) {
             try then(&self)

@@ -25,10 +25,14 @@ package enum FailoverCommand: Sendable, Hashable {
     case setLease(Int64?)
     case readmit(RegionID, maximumPending: UInt64, force: Bool, ifEpoch: UInt64?)
     case pause(RegionID, reason: String, until: Timestamp?)
-    /// With `until`, resumes only if the current pause has that deadline, so a timer cannot end a newer pause.
+    /// Ends the pause of a region's replay.
+    ///
+    /// With `until`, it does so only if the current pause has that deadline, so that a timer cannot end a newer pause.
     case resume(RegionID, until: Timestamp?)
     case clearResync(RegionID)
     case append([RegionID], [LogFrame], ifEpoch: UInt64?)
+    /// Removes the entries up to a position from a region's queue, because the region has stored them.
+    ///
     /// `batch`: The batch that was sent; nil if the caller names only a position.
     case acknowledge(RegionID, through: UInt64, batch: SentBatch?, ifEpoch: UInt64?)
     case drain(RegionID, max: UInt32)
@@ -42,13 +46,17 @@ package enum FailoverCommand: Sendable, Hashable {
     case park(RegionID, ParkedEntries)
     case retryDead(RegionID, DeadLetterSelection, below: UInt64)
     case dropDead(RegionID, DeadLetterSelection, below: UInt64)
-    /// Persists the number of rejected attempts for an entry, if it is still at the head of the queue.
+    /// Persists how often the region has rejected the entry at a position, if that entry is still at the head of the
+    /// queue.
     case setAttempts(RegionID, at: QueuePlace, UInt32)
     /// Raises the command version, which defines the effect of all later commands in a replicated log.
     case raiseVersion(UInt32)
     /// A change to the write-ahead log; requires ``walVersion``.
     case wal(WALCommand)
-    /// An append that detects a restored outbox and counts late writes; requires ``walVersion``.
+    /// Queues writes from a region's outbox; requires ``walVersion``.
+    ///
+    /// Unlike `append`, it detects that the outbox was restored from a backup, and counts the writes that arrive after
+    /// their origin has ceased to be the primary.
     case appendFromOutbox([RegionID], [LogFrame])
     /// Drops, dead-letters or moves queued entries for an operator; requires ``removalVersion``.
     case remove(RemovalStep)
@@ -60,7 +68,7 @@ package enum FailoverCommand: Sendable, Hashable {
         package var ifEpoch: UInt64?
         /// The region list on which the caller based its new configuration; the command fails if it has changed.
         package var ifRegions: [RegionID]?
-        /// Recorded in the history if the command changes the acting primary.
+        /// Who requested the command and why; the history records this if the command changes the acting primary.
         package var cause: LeadCause?
 
         package init(ifEpoch: UInt64? = nil, ifRegions: [RegionID]? = nil, cause: LeadCause? = nil) {
@@ -88,7 +96,8 @@ package enum FailoverCommand: Sendable, Hashable {
         return (command, context)
     }
 
-    /// Attaches the cause, if the command can change the acting primary and `version` supports recording it.
+    /// Records in the command who requested it and why, if it can change the acting primary and the command version
+    /// `version` supports that.
     package func caused(by cause: LeadCause?, version: UInt32) -> Self {
         switch self {
         case .demoteAndPromote, .replacePrimary, .switchover, .closing(.finish):
@@ -119,7 +128,8 @@ package enum FailoverCommand: Sendable, Hashable {
         }
     }
 
-    /// A position, together with the number of the queue that it refers to.
+    /// A position in a queue, together with the queue's number, which distinguishes it from an earlier queue of the
+    /// same region.
     package struct QueuePlace: Sendable, Hashable {
         package var queue: UInt32
         package var position: UInt64
@@ -142,7 +152,8 @@ package enum FailoverCommand: Sendable, Hashable {
     ///
     /// In older versions, the identity alone makes a write a duplicate.
     static let comparingVersion: UInt32 = 2
-    /// From this version on, a failover prefers regions that are not behind, and the caller can name the successor.
+    /// From this command version on, a failover prefers regions that are not behind, and the caller can name the
+    /// successor.
     package static let choosingVersion: UInt32 = 3
     /// From this version on, a deployment can use write-ahead replication.
     package static let walVersion: UInt32 = 4
@@ -197,7 +208,7 @@ package enum FailoverOutcome: Sendable, Hashable {
         }
     }
 
-    /// The number of dead letters that were retried or dropped.
+    /// The number of entries or dead letters that the command processed, and whether none are left to process.
     ///
     /// - Throws: `damaged` if the outcome is that of another kind of command.
     package var settled: StoreTransaction.Settled {

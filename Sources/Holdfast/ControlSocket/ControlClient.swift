@@ -37,7 +37,8 @@ package final class ControlClient: Sendable {
         do throws(HoldfastError) {
             greeting = try Self.greet(directory, within: milliseconds, usesReserve: false, store)
         } catch {
-            // Try without the field "operator" first, because earlier releases reject it.
+            // All ordinary connections are busy, so an operator retries on a reserved one. The first `hello` omits the
+            // field "operator", because services of earlier releases reject it.
             guard error.code == .overloaded, isOperator,
                 let reserved = try? Self.greet(directory, within: milliseconds, usesReserve: true, store)
             else { throw error }
@@ -90,7 +91,7 @@ package final class ControlClient: Sendable {
 
     /// Sends a request and returns its response; a negative `milliseconds` means no timeout.
     ///
-    /// `tell`: Receives the `progress` messages that precede the response.
+    /// `report`: Receives the `progress` messages that precede the response.
     ///
     /// - Throws: The service's error; `closed` if the request did not reach it; `outcomeUnknown` if the request was
     ///   sent but no response arrived.

@@ -21,7 +21,10 @@ final class ControlConnection: Sendable {
         (self.socket, self.session, self.clients, self.loop) = (socket, session, clients, loop)
     }
 
-    /// When the server began to wait for this client; nil if it is not waiting, or if the client has claimed a queue.
+    /// When the server began to wait for this client, in milliseconds of the boot clock.
+    ///
+    /// The server evicts the connection that has been idle longest. The value is nil, which prevents eviction, if the
+    /// server is not waiting or if the client has claimed a queue.
     var silentSince: Int64? { session.hasClaims ? nil : state.withLock { $0.waitsSince } }
 
     /// Closes the connection once the current request has finished.
@@ -111,7 +114,8 @@ final class ControlConnection: Sendable {
         guard readiness == .writable else {
             return await loop.wait(for: socket, until: readiness, milliseconds: canStall ? Self.stallMilliseconds : nil)
         }
-        // `dismiss()` does not interrupt a wait for writability, so poll for it.
+        // `dismiss()` does not interrupt a wait for writability, so wait in slices of 250 ms and check `isDismissed`
+        // after each.
         for _ in 0..<Self.stallMilliseconds / 250 {
             if await loop.wait(for: socket, until: .writable, milliseconds: 250) { return true }
             if isDismissed { break }
@@ -124,7 +128,7 @@ final class ControlConnection: Sendable {
         if isGreeted, bytes.count <= Self.smallBytes, bytes.starts(with: "append ".utf8) {
             return await execute(bytes, isGreeted: true).bytes
         }
-        // Any other request can be slow, so run it off the server's thread, which all connections share.
+        // Anything but a small append can be slow, so run it off the server's thread, which all connections share.
         let answer = await withTaskExecutorPreference(globalConcurrentExecutor) { [isGreeted] in
             await self.execute(bytes, isGreeted: isGreeted)
         }
@@ -141,7 +145,7 @@ final class ControlConnection: Sendable {
             if !isGreeted, isInReserve, (try? request.members.optional("operator")) != true { throw Self.noRoom }
             return (try await session.answer(request, report: { self.report($0) }).encoded(), true)
         } catch {
-            // A request is cancelled only when the server shuts down.
+            // A request is cancelled only when the server shuts down, so report a cancellation as a closed connection.
             return (ControlMessage(error.code == .cancelled ? .serviceEnds : error).encoded(), false)
         }
     }

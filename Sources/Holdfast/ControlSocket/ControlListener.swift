@@ -10,7 +10,10 @@ final class ControlListener: Sendable {
     private let directory: FileIdentity
     private let logger: Logger
     private let process = System.processID
-    /// Nil after ``remove()``, so that the descriptor is closed when the server's thread releases it.
+    /// The listening socket and the identity of its file.
+    ///
+    /// ``remove()`` sets this to nil, so that the descriptor is closed as soon as the server's thread releases the
+    /// socket.
     private let bound: Lock<Bound?>
 
     /// Listens in `directory`; the socket gets the owner and the permissions of the file `data`.
@@ -34,10 +37,12 @@ final class ControlListener: Sendable {
 
     /// Whether the socket file has been deleted.
     ///
-    /// A directory that was moved or replaced does not count: its old path can belong to another store.
+    /// It is false if the store's directory was moved or replaced, because the old path may now belong to another
+    /// store.
     var isMissing: Bool { !FileSystem.exists(path) && !FileSystem.hasLeft(FileSystem.parent(of: path), directory) }
 
-    /// Recreates the socket; if that fails, the next call retries.
+    /// Recreates the socket after its file was deleted; a failure is ignored, because the server calls this
+    /// periodically.
     func restore(for store: ReplayStore) {
         let data = store.path + "/" + DataFile.name
         bound.withLock { bound in
@@ -53,7 +58,7 @@ final class ControlListener: Sendable {
 
     /// Unlinks the socket file and returns the socket; nil if it was already removed.
     func remove() -> UnixSocket? {
-        // In the child of a fork, the socket belongs to the parent.
+        // In the child of a fork, do nothing: the socket file belongs to the parent process.
         guard process == System.processID, let last = bound.withLock({ $0.take() }) else { return nil }
         if !FileSystem.hasLeft(path, last.identity) { try? FileSystem.remove(path) }
         return last.socket

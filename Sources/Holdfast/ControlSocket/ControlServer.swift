@@ -41,7 +41,8 @@ package final class ControlServer: Sendable {
 
         func remove(_ connection: ControlConnection) { state.withLock { $0.all.removeAll { $0 === connection } } }
 
-        /// Adjusts the memory in use by a positive or negative amount; false if the budget is now exceeded.
+        /// Adds `bytes`, which may be negative, to the memory that large requests use; false if the total now exceeds
+        /// the budget.
         func count(bytes: Int) -> Bool {
             state.withLock { state in
                 state.bytes += bytes
@@ -70,7 +71,7 @@ package final class ControlServer: Sendable {
     ///
     /// Only the holder of the store's lock may call this.
     ///
-    /// `target`: Returns the store; nil once its controller is released.
+    /// `target`: Returns the controller that executes the requests; nil once that controller has been released.
     package static func start(
         in directory: String,
         beside data: String,

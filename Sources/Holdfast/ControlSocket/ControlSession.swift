@@ -12,14 +12,15 @@ package final class ControlSession: Sendable {
     /// The longest wait that a request can ask for, in milliseconds.
     private static let waitMax: UInt32 = 60_000
 
-    /// The store; nil once its controller is released.
+    /// Returns the controller that executes the requests; nil once that controller has been released.
     private let target: @Sendable () -> (any ControlTarget)?
     /// A description of the client, for the log and the history.
     private let caller: String
-    /// Whether the client has named the store in its `hello`, as every release of the tool does.
+    /// Whether the client is assumed to check a retry of dead letters itself, so that it cannot overwrite newer writes.
     ///
-    /// The tool runs the safety check for a dead-letter retry itself, and its earlier releases do not send "force". For
-    /// such a client, a retry without that field is therefore not checked again here.
+    /// It is true if the client has named the store in its `hello`, as every release of the command-line tool does. The
+    /// tool runs that check itself, and its earlier releases do not send "force". For such a client, a retry without
+    /// that field is therefore not checked again here.
     private let checksRetries = Lock(false)
     /// The queues that this client has claimed in order to read batches.
     private let loans = Lock<[RegionID: ConsumerClaim]>([:])
@@ -33,7 +34,7 @@ package final class ControlSession: Sendable {
 
     /// Executes a request, and returns its response.
     ///
-    /// `tell`: Receives the `progress` messages, if the request asks for them.
+    /// `report`: Receives the `progress` messages, if the request asks for them.
     package func answer(_ request: ControlMessage, report: @escaping @Sendable (ControlMessage) -> Void)
         async throws(HoldfastError) -> ControlMessage
     {
@@ -73,7 +74,8 @@ package final class ControlSession: Sendable {
                 (try FailoverCommand(request.kind, members), try members.optional("rowBytes", [UInt32].self) ?? [])
             }
             let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
-            // These commands carry the epoch themselves, so replicas check it atomically in every command version.
+            // The commands for "ack" and "readmit" contain the expected epoch themselves, and need no context for it.
+            // Replicas therefore check it atomically in every command version.
             let context =
                 ["ack", "readmit"].contains(request.kind) ? FailoverCommand.Context() : try Self.context(request)
             return ControlMessage("ok", try await target.perform(command, if: context, adding: puts).members)
@@ -223,8 +225,8 @@ package final class ControlSession: Sendable {
             (
                 try members.required("region", RegionID.self), try members.optional("from", UInt64.self),
                 min(Int(try members.optional("entries", UInt32.self) ?? 256), StoreLimits.callEntriesMax),
-                // This many bytes fit into a message even in the worst case of JSON escaping: keys of control
-                // characters.
+                // Cap the batch at 16 MiB, which fits into a message even in the worst case of JSON escaping: keys that
+                // consist of control characters.
                 min(Int(try members.optional("bytes", UInt32.self) ?? 1 << 20), 16 << 20),
                 try Self.wait(members), try members.optional("interrupt") ?? false
             )
@@ -253,7 +255,7 @@ package final class ControlSession: Sendable {
 }
 
 extension ReplayStore.Head {
-    /// Decodes the response to `batch`.
+    /// Decodes the response to a `batch` request: the entries that the service has read from a queue.
     package init(_ answer: ControlMessage) throws(HoldfastError) {
         let (sent, epoch) = try answer.read { (members) throws(JSONError) in
             (try SentBatch(try members.required("batch")), try members.required("epoch", UInt64.self))

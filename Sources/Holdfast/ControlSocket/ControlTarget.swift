@@ -12,8 +12,8 @@ package protocol ControlTarget: StoreQueues {
     /// The command version in use; a replicated log keeps an older one until its upgrade is complete.
     var commandVersion: UInt32 { get }
 
-    /// Reads the failover state linearisably: it includes every change completed before this call, and only durable
-    /// ones.
+    /// Reads the failover state linearisably: the result includes every change that completed before this call, and no
+    /// change that is not yet durable.
     func newest() async throws(HoldfastError) -> FailoverMachine
 
     /// Whether a replay is delivering the region's queue, so that a switchover can wait for it to empty.
@@ -25,7 +25,7 @@ package protocol ControlTarget: StoreQueues {
     /// Completes or aborts a change of primary whose initiator has gone away; after an error, the next call retries.
     func finishOverdueChange() async
 
-    /// Appends writes with an identity, or `new` ones without.
+    /// Appends either `writes`, which have identities, or `new` writes, to which the store assigns identities.
     func append(
         _ writes: [OutstandingWrite],
         new: [NewWrite],
@@ -36,7 +36,7 @@ package protocol ControlTarget: StoreQueues {
 
     /// Performs a command as the controller's corresponding method would, which can take several transactions.
     ///
-    /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
+    /// `puts`: The maximum size in bytes of each large value that the command writes, for the check of free disk space.
     func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError)
         -> FailoverOutcome
 
@@ -49,7 +49,7 @@ package protocol ControlTarget: StoreQueues {
 }
 
 extension ControlTarget {
-    /// Performs a command if the preconditions hold.
+    /// Performs a command if the preconditions in `context`, such as the expected epoch, hold.
     ///
     /// They are checked atomically in the command's transaction. Replicas whose command version is too old for that
     /// check them in a separate read beforehand.
@@ -72,8 +72,8 @@ extension LocalQueues: ControlTarget {
     package var commandVersion: UInt32 { FailoverCommand.versionMax }
 
     package func newest() async throws(HoldfastError) -> FailoverMachine {
-        // Read in a transaction, because it fails if another process has taken over the store, and returns only once
-        // the state that it read is durable.
+        // Read in a transaction, because a transaction fails if another process has taken over the store, and returns
+        // only once the state that it has read is durable.
         try await store.transact(isShort: true) { [failover = controller.failover] (_) throws(HoldfastError) in
             failover.working
         }

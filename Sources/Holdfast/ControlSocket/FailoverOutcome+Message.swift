@@ -6,7 +6,7 @@ internal import TextFormats
 // Encodes command outcomes and compound request values as the JSON fields of control messages.
 
 extension FailoverOutcome {
-    /// The fields of the response.
+    /// The outcome as the JSON fields of an `ok` response on the control socket.
     var members: JSONFields {
         switch self {
         case .done, .drained, .refused: [:]

@@ -15,22 +15,23 @@ final class AppendLine: Sendable {
 
     private struct State: Sendable {
         var lines: [RegionID?: [Place]] = [:]
-        /// The error of the calls that wait in each line.
+        /// For each wait list, the `full` error of the append that joined it last; the key nil is the store's list.
         var refusals: [RegionID?: HoldfastError] = [:]
         var next: UInt64 = 0
     }
 
-    /// The place of a call in a line.
+    /// Identifies a waiting append: its serial number, and the region in whose wait list it is (nil for the store's).
     private struct Ticket: Sendable {
         var number: UInt64
         var region: RegionID?
-        /// Whether the line was empty when the call joined it.
+        /// Whether the wait list was empty when the append joined it.
         var isFirst: Bool
     }
 
     private let state = Lock(State())
 
-    /// The error of the calls that wait for one of these queues or for the store; nil if none waits.
+    /// The `full` error of the appends that are waiting for space in the store or in the queue of one of `regions`; nil
+    /// if no append is waiting there.
     func refusal(of regions: [RegionID]) -> HoldfastError? {
         state.withLock { state in
             guard !state.lines.isEmpty else { return nil }
@@ -38,7 +39,7 @@ final class AppendLine: Sendable {
         }
     }
 
-    /// Joins the line of the region that `refusal` names, or that of the store if it names none.
+    /// Adds an append to the wait list of the region that `refusal` names, or to that of the store if it names none.
     private func join(_ refusal: HoldfastError) -> Ticket {
         state.withLock { state in
             state.next += 1
@@ -49,7 +50,7 @@ final class AppendLine: Sendable {
         }
     }
 
-    /// Waits until the call is the first in its line, or the task is cancelled.
+    /// Waits until the append with this ticket is the first in its wait list, or the task is cancelled.
     private func turn(_ ticket: Ticket) async {
         let (number, region) = (ticket.number, ticket.region)
         await withTaskCancellationHandler {
@@ -88,8 +89,8 @@ final class AppendLine: Sendable {
 
     /// Retries `append` whenever space is freed, until it succeeds, fails for another reason, or times out.
     ///
-    /// `full` is the error that this call got, or that of the calls ahead of it. On a timeout, the latest such error is
-    /// thrown. `regions` are the regions to which the call appends.
+    /// `full` is the error that made this append wait: its own, or that of the appends already waiting. On a timeout,
+    /// the latest such error is thrown. `regions` are the regions to which it appends.
     func retry<Value: Sendable>(
         after full: HoldfastError,
         of regions: [RegionID],
@@ -103,18 +104,20 @@ final class AppendLine: Sendable {
         let result = await withTaskGroup(of: Result<Value, HoldfastError>?.self) { group in
             group.addTask { await self.retry(ticket, last, regions, signal, append) }
             group.addTask {
-                // If the other task ends first, it cancels this sleep, and the result is ignored.
+                // This task is the timeout. If the retrying task ends first, this sleep is cancelled and its result is
+                // ignored.
                 try? await time.sleep(milliseconds: milliseconds)
                 return nil
             }
             let first = await group.next() ?? nil
             group.cancelAll()
             if let first { return first }
-            // The time is up, but the other task may have succeeded at the last moment.
+            // The timeout has expired, but the retrying task may have succeeded at the last moment, so wait for its
+            // result.
             let second = await group.next() ?? nil
             return second ?? .failure(last.withLock { $0 })
         }
-        // Return a success, and throw any other error unchanged.
+        // Only `cancelled` and `full` need translating: return a success, and throw any other error unchanged.
         guard case .failure(let error) = result, error.code == .cancelled || error.code == .full else {
             return try result.get()
         }
@@ -128,7 +131,8 @@ final class AppendLine: Sendable {
         throw error.code == .full ? error : last.withLock { $0 }
     }
 
-    /// Repeats `append`, each time in the line of the queue that last had no room; nil if the task is cancelled.
+    /// Repeats `append`, waiting before each retry in the list of the queue that was full; nil if the task is
+    /// cancelled.
     private func retry<Value: Sendable>(
         _ first: Ticket,
         _ last: Lock<HoldfastError>,
@@ -152,7 +156,8 @@ final class AppendLine: Sendable {
             last.withLock { $0 = refusal }
             guard !signal.isEnded else { return .failure(refusal) }
             if refusal.region != ticket.region {
-                // This queue has room, so let the next call of its line continue, and wait for the other queue.
+                // A different queue is full now. Leave the old wait list, so that its next append can retry, and join
+                // the list of the full queue.
                 leave(ticket)
                 ticket = join(refusal)
                 if !ticket.isFirst {
@@ -160,7 +165,8 @@ final class AppendLine: Sendable {
                     continue
                 }
             }
-            // Any queue can free space under a total limit, so wait for a change in any of them.
+            // If one queue's own limit was reached, wait for that queue to change. If a limit on all queues together
+            // was reached, any queue can free space, so wait for a change in any of them.
             if !refusal.isOfTotal, let index = regions.firstIndex(where: { $0 == refusal.region }) {
                 await signal.wait(for: regions[index], after: versions[index])
             } else {

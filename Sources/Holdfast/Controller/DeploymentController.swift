@@ -129,7 +129,7 @@ public protocol DeploymentController: Sendable {
     /// A slow consumer skips intermediate values and gets only the newest.
     var leads: AsyncStream<Lead> { get }
 
-    /// Readmits a recovering region as a healthy secondary.
+    /// Readmits a recovering region, such as a demoted primary, as a healthy secondary that can be promoted again.
     ///
     /// - Parameters:
     ///   - region: A recovering region; for a healthy secondary nothing changes.
@@ -205,7 +205,7 @@ public protocol DeploymentController: Sendable {
 
     /// Acknowledges every entry of a region's queue up to a position.
     ///
-    /// The acknowledgement is durable on return. A position below the cursor changes nothing. Use
+    /// The acknowledgement is durable on return. A position that is already acknowledged changes nothing. Use
     /// ``ReplayBatch/acknowledge()`` for entries that came in a batch.
     ///
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `staleEpoch`, `positionOutOfRange` or `replayerActive`.

@@ -6,27 +6,28 @@ public import ReplayStore
 public struct Health: Sendable, Hashable, CustomStringConvertible {
     /// The health of one region.
     public struct Region: Sendable, Hashable {
-        /// The region.
+        /// The name of the region.
         public var region: RegionID
-        /// Its role.
+        /// The region's role, such as primary or secondary.
         public var role: RegionRole
-        /// Its state, as the detector sees it.
+        /// The region's state according to the failure detector, such as healthy or suspect.
         public var state: RegionState
-        /// The number of entries that it has not received.
+        /// The number of queued entries that the region has not received.
         public var entries: UInt64
-        /// How long the oldest of them has waited, in milliseconds; 0 if there is none.
+        /// How long the oldest entry in the region's queue has waited, in milliseconds; 0 if the queue is empty.
         public var oldestMilliseconds: Int64
-        /// The number of its dead letters.
+        /// The number of the region's dead letters: writes that were set aside instead of being delivered.
         public var deadLetters: UInt64
-        /// Whether replay alone cannot bring it up to date.
+        /// Whether the region lacks writes that its queue cannot supply, so that replay alone cannot bring it up to
+        /// date.
         public var needsResync: Bool
-        /// Whether its replay is paused.
+        /// Whether the replay to the region is paused.
         public var isPaused: Bool
-        /// The reason of the pause; empty if none was given.
+        /// Why the replay to the region is paused; empty if no reason was given.
         public var pauseReason: String
         /// The utilisation of the queue's most heavily used limit, where 1 is full; nil without limits.
         public var limitUse: Double?
-        /// Whether the last send has failed.
+        /// Whether the last attempt to send a batch to the region has failed.
         package var isFailing = false
         /// Whether the process that sends the queues has no URL for the region.
         package var lacksAddress = false
@@ -50,13 +51,13 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
 
     /// The error after which the store refuses all work; nil while it works.
     public var failure: HoldfastError?
-    /// The error of the last tick; nil if it succeeded.
+    /// The error of the last tick, the periodic check of the failure detector; nil if it succeeded.
     ///
     /// While ticks fail, no region becomes suspect, and none is promoted.
     public var tickFailure: HoldfastError?
     /// The error of the last append if it ran out of disk space or address space; nil otherwise.
     public var spaceRefusal: HoldfastError?
-    /// The utilisation of the most heavily used total limit, where 1 is full; nil without total limits.
+    /// The utilisation of the most heavily used limit on all queues together, where 1 is full; nil without such limits.
     public var totalUse: Double?
     /// The fencing epoch.
     public var epoch: UInt64
@@ -64,7 +65,8 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
     public var actingPrimary: RegionID
     /// Every region, in byte order of the names; empty if the store cannot be read.
     public var regions: [Region]
-    /// The regions whose databases a reset of the write-ahead log is waiting for; writes are refused until it is empty.
+    /// The regions whose databases a reset of the write-ahead log is waiting for; writes are refused until this list is
+    /// empty.
     public var awaitedRegions: [RegionID] = []
 
     /// A short description of each problem that does not belong to a single region.
@@ -119,7 +121,8 @@ extension RegionFailoverController {
 }
 
 extension Health {
-    /// Reads the health of a store whose failover machine is `machine`.
+    /// Builds the report from the store's queue statistics, the regions' states in `machine`, and the status of the
+    /// replays in `board`.
     package init(_ store: ReplayStore, _ machine: FailoverMachine, _ board: ConsumerRegistry, now: Timestamp) async {
         self.init(epoch: machine.epoch, actingPrimary: machine.actingPrimary, regions: [])
         do throws(HoldfastError) {

@@ -144,7 +144,7 @@ extension RegionFailoverController {
         try await append(writes, new: [], to: regions, ifEpoch, waitMilliseconds)
     }
 
-    /// Appends writes with an identity, or `new` ones without.
+    /// Appends either `writes`, which have identities, or `new` writes, to which the store assigns identities.
     @inline(__always) func append(
         _ writes: [OutstandingWrite],
         new: [NewWrite],
@@ -171,7 +171,8 @@ extension RegionFailoverController {
         }
         let refusal: HoldfastError
         do throws(HoldfastError) {
-            // To keep the FIFO order, this attempt succeeds ahead of waiting calls only if it needs no space.
+            // If earlier appends are waiting for space, pass their error to the store. This attempt then succeeds only
+            // if it needs no space, which keeps the FIFO order.
             return try await append(line.refusal(of: regions))
         } catch {
             guard error.isWantOfRoom else { throw error }

@@ -14,7 +14,7 @@ extension RegionFailoverController {
     /// Entries keep the time at which they were queued. If that time is in the future, the entry counts as new until
     /// then. A timed pause keeps its remaining duration. Every region counts as seen at the new time.
     ///
-    /// - Returns: `detectorPaused`, at the new time.
+    /// - Returns: The event `detectorPaused`, with the new time.
     /// - Throws: ``HoldfastError``, with `closed`, `poisoned` or `ioFailed`.
     @discardableResult
     public func acceptClock() async throws(HoldfastError) -> [FailoverEvent] {
@@ -23,7 +23,8 @@ extension RegionFailoverController {
         do throws(HoldfastError) {
             return try await store.transact { (transaction) throws(HoldfastError) in
                 let accepted = try transaction.acceptClock(clock.source.reading)
-                // Set the clock at once, because heartbeats of other threads must use the new time too.
+                // Set the clock now instead of after the commit, because heartbeats on other threads must use the new
+                // time too.
                 let zero = clock.exchange(accepted.zero)
                 before.withLock { $0 = zero }
                 let now = clock.now

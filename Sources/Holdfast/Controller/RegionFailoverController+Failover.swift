@@ -26,7 +26,8 @@ extension RegionFailoverController {
         try store.checkUsable()
         if context.ifEpoch != nil { try context.check(failover.committed) }
         let isNoted = try failover.noteHeartbeat(region)
-        // Do this first: the region is back even if its new state cannot be stored, for example on a full disk.
+        // Wake the region's replay before storing the heartbeat: the region is reachable even if its new state cannot
+        // be stored, for example on a full disk.
         store.heartbeats.wake(region)
         return isNoted ? [] : try await execute(FailoverCommand.heartbeat(region).with(context)).events
     }
@@ -41,11 +42,11 @@ extension RegionFailoverController {
         // Throttle the updates: a region can receive thousands of batches a second, and each new last-seen time would
         // make the next commit write an extra page.
         guard !events.isEmpty || now.milliseconds(since: seen) >= FailoverState.behindMilliseconds else { return }
-        // Ignore an error: the entries have arrived, and the next delivery tries again.
+        // Ignore a failure to store the heartbeat: the entries have arrived, and the next delivery records another one.
         _ = try? await heartbeat(region)
     }
 
-    /// Marks the regions that have been silent for too long.
+    /// Runs the failure detector once: marks the regions that have sent no heartbeat for too long as suspect or failed.
     ///
     /// It also drops the entries that are older than their queue's age limit, if the policy is to drop, and updates the
     /// gauges. If it fails, ``health()`` has the error.
@@ -78,7 +79,8 @@ extension RegionFailoverController {
         let isDue = failover.millisecondsSinceStored(now: clock.now) >= max(1, interval)
         if !isDue, try failover.noteTick() { return expired }
         let outcome = try await store.transact { (transaction) throws(HoldfastError) in
-            // Store the regions' silence, even if nothing else changes.
+            // Force a commit even if nothing else changes, so that the store records how long each region has been
+            // silent.
             if isDue { transaction.touch() }
             let now = clock.now
             let outcome = try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
@@ -98,7 +100,7 @@ extension RegionFailoverController {
             let command = step.caused(by: .detector, version: FailoverCommand.versionMax)
             return try await execute(command, by: LeadCause.detector.caller).events
         } catch {
-            // Another task has already completed or aborted the change.
+            // `illegalTransition` means that another task has already completed or aborted the change of primary.
             guard error.code == .illegalTransition else { throw error }
             return []
         }
@@ -131,9 +133,12 @@ extension RegionFailoverController {
     }
 
     /// Sets `detectorPauseAfterMilliseconds` to `suspectAfterMilliseconds` if it is unset or too small.
+    ///
+    /// The failure detector treats a longer gap between two ticks as a suspension of this process, and not as silence
+    /// of the regions.
     func pauseDetectorByDefault() async throws(HoldfastError) {
-        // The value must exceed the time between two ticks. Otherwise each tick counts as a pause, and no region is
-        // ever suspected. A change of `suspectAfterMilliseconds` can cause that.
+        // `detectorPauseAfterMilliseconds` must exceed the time between two ticks. Otherwise each tick counts as a
+        // suspension, and no region is ever suspected. Raising `suspectAfterMilliseconds` can cause that.
         let interval = configuration.suspectAfterMilliseconds / 4
         guard configuration.detectorPauseAfterMilliseconds.map({ $0 <= interval }) ?? true else { return }
         let clock = clock
@@ -290,7 +295,8 @@ extension RegionFailoverController {
 }
 
 extension FailoverMachine {
-    /// Marks silent regions, and replaces a suspect acting primary if the configuration allows that.
+    /// Marks silent regions as suspect or failed; with `automaticFailover`, also fails over from a suspect acting
+    /// primary.
     fileprivate mutating func tickAndReplace(
         _ pending: [RegionID: QueueSummary],
         now: Timestamp

@@ -76,12 +76,12 @@ extension RegionFailoverController {
         try await store.dropEstimates(of: limits, total: total, now: now)
     }
 
-    /// The total limits of all queues.
+    /// The limits that apply to all queues together.
     ///
     /// - Throws: ``HoldfastError``, with `closed`, `damaged` or `ioFailed`.
     public func totalLimits() async throws(HoldfastError) -> TotalLimits { try await store.totalLimits() }
 
-    /// Sets the total limits of all queues.
+    /// Sets the limits that apply to all queues together.
     ///
     /// Each region can have a reserved share that the others cannot use; see ``QueueLimits/sharePercent``. Entries over
     /// a new limit stay until the next append, or are dropped at once if the disk is too full for appends.
@@ -94,7 +94,8 @@ extension RegionFailoverController {
     func setTotalLimits(_ limits: TotalLimits, _ context: FailoverCommand.Context) async throws(HoldfastError) {
         _ = try await execute(FailoverCommand.setTotalLimits(limits).with(context))
         guard store.spaceRefusal != nil else { return }
-        // Trim the largest queue first, so that the others lose entries only if that is not enough.
+        // The disk is full, so enforce the new limits now. Trim the largest queue first, so that the other queues lose
+        // entries only if that is not enough.
         for queue in try await statistics().sorted(by: { $0.storedBytes > $1.storedBytes }) {
             try await dropExcess(for: queue.region)
         }

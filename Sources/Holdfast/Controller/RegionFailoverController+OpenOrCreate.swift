@@ -96,11 +96,12 @@ extension RegionFailoverController {
         return try await open(at: path, options: options, time: time)
     }
 
-    /// Changes the configuration, and sets the limits of the queues that this adds.
+    /// Replaces the stored configuration with `wanted`, and gives `limits` to the queues of the regions that it adds.
     private func apply(_ wanted: FailoverConfiguration, _ limits: QueueLimits) async throws(HoldfastError) {
         var wanted = wanted
         if configuration.detectorPauseAfterMilliseconds != nil, wanted.detectorPauseAfterMilliseconds == nil {
-            // Keep the default. Otherwise each start would change the configuration twice: here, and in `run()`.
+            // Keep the default value that `run()` has stored. Otherwise each start would change the configuration
+            // twice: clearing the value here, and setting it again in `run()`.
             wanted.detectorPauseAfterMilliseconds = wanted.suspectAfterMilliseconds
         }
         let (clock, new) = (clock, wanted)
@@ -136,7 +137,7 @@ extension RegionFailoverController {
 }
 
 extension FailoverConfiguration {
-    /// The settings of a store that differ from the wanted ones, with both values.
+    /// Describes each setting in which this stored configuration differs from `wanted`, with both values.
     fileprivate func differences(from wanted: Self) -> [String] {
         var differences: [String] = []
         func compare<Value: Equatable>(_ name: String, _ path: KeyPath<Self, Value>, _ text: (Value) -> String) {
@@ -151,7 +152,8 @@ extension FailoverConfiguration {
         compare("historyCapacity", \.historyCapacity) { "\($0)" }
         compare("automaticFailover", \.automaticFailover) { "\($0)" }
         compare("leaseMilliseconds", \.leaseMilliseconds) { $0.map { "\($0)" } ?? "none" }
-        // If the program leaves it out, `run()` sets it.
+        // Compare this setting only if the program specifies it; otherwise `run()` stores a default, which is no
+        // mismatch.
         if wanted.detectorPauseAfterMilliseconds != nil {
             compare("detectorPauseAfterMilliseconds", \.detectorPauseAfterMilliseconds) { $0.map { "\($0)" } ?? "none" }
         }

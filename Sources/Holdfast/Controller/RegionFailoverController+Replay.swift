@@ -118,8 +118,8 @@ extension RegionFailoverController {
 
     /// Runs transactions until all selected dead letters have been retried or dropped.
     ///
-    /// `body` receives the end of the queue as it was at the start, which excludes writes that are queued and parked
-    /// again during the call.
+    /// `body` runs one transaction. It receives the position at which the queue ended when this method began, so that
+    /// it can skip writes that are retried and become dead letters again in the meantime.
     private func settle(
         _ region: RegionID,
         _ body: (_ end: UInt64) async throws(HoldfastError) -> StoreTransaction.Settled
@@ -133,7 +133,8 @@ extension RegionFailoverController {
 
     // MARK: Sync points
 
-    /// Returns a token for all entries that are queued for a region now.
+    /// Returns a token for all entries that are queued for a region now, with which you can wait until they have left
+    /// the queue.
     ///
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `damaged` or `ioFailed`.
     public func syncPoint(for region: RegionID) async throws(HoldfastError) -> SyncPoint {
@@ -166,7 +167,8 @@ extension RegionFailoverController {
         while true {
             let version = store.signal.version(of: point.region)
             let row = try await position(of: point)
-            // Check this before waiting: a store that has failed does not change, and never wakes the task.
+            // Check that the store is usable before waiting: a store that has failed does not change, and would never
+            // wake this task.
             try store.checkUsable()
             if row.headPosition > point.through {
                 return SyncOutcome(
@@ -220,7 +222,7 @@ extension RegionFailoverController {
 /// Its text form can be stored or sent to another process. Any process that has the store open can wait for it, even
 /// after a restart.
 public struct SyncPoint: Sendable, Hashable, CustomStringConvertible {
-    /// The region.
+    /// The region whose queue the token refers to.
     public let region: RegionID
     /// The last position that the token covers; 0 if nothing had been queued.
     public let through: UInt64

@@ -39,7 +39,7 @@ extension RegionFailoverController {
         var failed: HoldfastError?
         while true {
             let health = await health()
-            // Log the health only when the problems change.
+            // Log the health report only when the list of problems differs from that of the previous iteration.
             let now = [health.concerns] + health.regions.map(\.concerns)
             if now != concerns, !(concerns.isEmpty && health.isGood) {
                 store.options.logger.log(level: health.isGood ? .notice : .warning, "Health: \(health)")
@@ -52,8 +52,8 @@ extension RegionFailoverController {
                 failed = nil
             } catch {
                 if error.code == .closed || error.code == .poisoned || error.code == .forkedChild { return error }
-                // Continue: the error can be temporary, such as a full disk, or come from another call in the same
-                // transaction.
+                // Keep the failure detector running: the error can be temporary, such as a full disk, or come from
+                // another call that shared the transaction.
                 tickFailure = error
                 if error.code != failed?.code || error.field != failed?.field {
                     store.options.logger.error(

@@ -43,7 +43,7 @@ public final class RegionFailoverController: Sendable {
     // Remove the socket before the store's lock is released, because the next holder of the lock creates its own.
     deinit { server.withLock { $0 }?.stop() }
 
-    /// The error of the last tick; nil if it succeeded.
+    /// The error of the last tick, the periodic check of the failure detector; nil if it succeeded.
     var tickFailure: HoldfastError? {
         get { lastTickFailure.withLock { $0 } }
         set { lastTickFailure.withLock { $0 = newValue } }
@@ -118,7 +118,8 @@ public final class RegionFailoverController: Sendable {
         let (store, (state, clock)) = try await ReplayStore.open(path, .existing, options: options) {
             (transaction) throws(HoldfastError) in
             let stored = try MachineRows.load(transaction.regions, rows: try transaction.machineRows())
-            // After a crash, the stored time can be up to `slack` behind a time that a call has already returned.
+            // After a crash, the stored time can be up to `slack` milliseconds behind a time that the previous process
+            // has already returned to a caller.
             let slack = transaction.wasClosed ? 0 : FailoverState.behindMilliseconds
             let clock = ControllerClock(
                 time,
@@ -146,20 +147,21 @@ public final class RegionFailoverController: Sendable {
         return RegionFailoverController(store, state, clock)
     }
 
-    /// Finishes the waiting calls, closes the store and releases the directory.
+    /// Completes the calls that are waiting for a transaction, closes the store, and unlocks its directory.
     ///
-    /// The changes of the waiting calls are durable. Later calls throw `closed`. The regions' silence up to now is
-    /// stored. Closing a closed controller does nothing.
+    /// The changes of those calls are durable. Later calls throw `closed`. The store records how long each region has
+    /// been silent up to now. Closing a closed controller does nothing.
     public func close() async {
         await server.withLock { $0 }?.close()
-        // Ignore an error: it loses only the regions' silence since the last commit.
+        // Commit once more to store how long each region has been silent. Ignore an error, which loses only the silence
+        // since the last commit.
         try? await store.transact { (transaction) throws(HoldfastError) in transaction.touch() }
         await store.close()
     }
 
     // MARK: Reading
 
-    /// The store's identity; a copy that was made by load or restore has another one.
+    /// The store's unique ID; a copy that was made by a load or a restore has a different ID.
     public var storeID: StoreID { store.storeID }
 
     /// The configuration in use.
@@ -177,7 +179,8 @@ public final class RegionFailoverController: Sendable {
     /// Every region's role, state and last-seen time, in byte order of the names.
     public var statuses: [RegionStatus] { failover.committed.statuses }
 
-    /// The controller's time.
+    /// The controller's current time, which advances with the machine's boot clock and ignores changes of the wall
+    /// clock.
     public var now: Timestamp { clock.now }
 
     /// A region's role.
@@ -211,7 +214,7 @@ public final class RegionFailoverController: Sendable {
     /// The statistics of every queue, in byte order of the regions' names.
     public func statistics() async throws(HoldfastError) -> [QueueStatistics] { try await store.statistics() }
 
-    /// The last events, oldest first; the configuration limits their number.
+    /// The most recent failover events, oldest first; `historyCapacity` in the configuration limits their number.
     public func history() async throws(HoldfastError) -> [FailoverEvent] {
         try await store.read { (view) throws(HoldfastError) in try view.history().map(\.event) }
     }

@@ -15,7 +15,7 @@ package enum RegionProblem: String, CaseIterable, Sendable {
     /// The region is suspect or has failed.
     case silent
     case awaitsReadmission
-    /// Writes are queued, and the last attempt to send them has failed.
+    /// Writes are queued for the region, and the last attempt to send them has failed.
     case sendsFail
     /// Writes are queued, and the node has no URL for the region.
     case noAddress
@@ -28,7 +28,8 @@ extension Health.Region {
             queue.oldestMilliseconds(at: now), queue.dead, queue.limitUse(at: now)
         )
         (needsResync, isPaused, pauseReason) = (queue.needsResync, queue.isPaused, queue.pauseReason)
-        // The number of refused attempts is persisted, so a process that does not run the replay sees it too.
+        // The store persists how often the first entry was rejected, so even a process that does not run the replay can
+        // see that sends are failing.
         isFailing = queue.attempts > 0
     }
 

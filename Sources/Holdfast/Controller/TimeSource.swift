@@ -13,17 +13,17 @@ public protocol TimeSource: Sendable {
     var wallMilliseconds: Int64 { get }
     /// A clock that never goes back, in milliseconds from any starting point; it also runs while the machine sleeps.
     var elapsedMilliseconds: Int64 { get }
-    /// The identity of the machine's boot in which ``elapsedMilliseconds`` counts; nil, the default, if it is unknown.
+    /// An ID of the machine's current boot; nil, the default, if it is unknown.
     ///
-    /// If a store is opened again in the same boot, its time continues by ``elapsedMilliseconds``, and the wall clock
-    /// is ignored.
+    /// If a store is reopened with the same boot ID, its time advances by the difference in ``elapsedMilliseconds``,
+    /// and the wall clock is ignored.
     var bootIdentity: String? { get }
     /// Sleeps for a number of milliseconds; throws if the task is cancelled first.
     func sleep(milliseconds: Int64) async throws
 }
 
 extension TimeSource {
-    /// The default: the boot is unknown.
+    /// The default implementation, which returns nil: the boot ID is unknown.
     public var bootIdentity: String? { nil }
 
     /// The readings of all clocks at one moment.
@@ -58,7 +58,7 @@ extension TimeSource {
 
 /// The system's clocks: `CLOCK_REALTIME` and `CLOCK_BOOTTIME`.
 public struct SystemTime: TimeSource {
-    /// Creates a source; all of them are equal.
+    /// Creates a time source that reads the system's clocks; it has no state of its own.
     public init() {}
 
     /// Milliseconds since 1970 UTC.
@@ -98,7 +98,7 @@ final class ControllerClock: ControllerTime {
         Timestamp(milliseconds: zero.load(ordering: .relaxed)).advanced(by: source.elapsedMilliseconds)
     }
 
-    /// Replaces the offset, and returns the previous one.
+    /// Replaces the offset between the boot clock and the controller's time, and returns the previous offset.
     @discardableResult
     func exchange(_ zero: Timestamp) -> Timestamp {
         Timestamp(milliseconds: self.zero.exchange(zero.milliseconds, ordering: .relaxed))

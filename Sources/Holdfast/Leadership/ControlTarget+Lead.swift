@@ -6,7 +6,8 @@ package import ReplayStore
 // Lease grants and primary lookups, shared by the standalone and the replicated controller.
 
 extension ControlTarget {
-    /// This process's copy of the machine, which may be stale; throws if the store is unusable or not configured.
+    /// Returns this process's copy of the failover state machine, which may be stale; throws if the store is unusable
+    /// or not configured.
     func present() throws(HoldfastError) -> FailoverMachine {
         try store.checkUsable()
         guard let machine else {
@@ -15,25 +16,27 @@ extension ControlTarget {
         return machine
     }
 
-    /// Handles a lease request: records it as a heartbeat, advances any pending change, and grants or refuses.
+    /// Handles a lease request: records it as a heartbeat, advances any pending change of primary, and grants or
+    /// refuses the lease.
     package func lease(_ request: LeaseRequest) async throws(HoldfastError) -> Lease {
         let region = request.region
         guard try present().configuration.regions.contains(region) else { throw .unknownRegion(region) }
-        // The response is correct even if these steps fail, for example on a full disk. The next request retries them.
+        // Ignore errors from storing the heartbeat and from advancing a pending change, for example on a full disk. The
+        // response is correct without them, and the next request retries them.
         _ = try? await perform(.heartbeat(region), adding: [])
         if let step = leases.confirmation(by: request, try present()) {
             _ = try? await execute(step, by: "a lease request")
         }
         await finishOverdueChange()
-        // A refusal is safe even from stale state. A grant needs a linearizable read, because a change of primary may
-        // have been committed that this replica has not applied yet.
+        // Refusing a lease is safe even from stale state. Granting one needs a linearisable read, because a change of
+        // primary may have been committed that this replica has not applied yet.
         let known = try present()
         var lease = Lease(known.lease(for: region) == nil ? known : try await newest(), for: region)
         if lease.validMilliseconds > 0, lease.lead.epoch > 1 { lease.backlog = try await backlog(of: lease.lead) }
         return lease
     }
 
-    /// The length of the primary's queue if its oldest write was queued before the promotion; otherwise nil.
+    /// The number of entries queued for the primary, if the oldest was queued before its promotion; otherwise nil.
     ///
     /// A queue with only later writes does not count as a backlog: a former primary can relay such a write at any time,
     /// and the new primary may never be able to apply it.

@@ -19,10 +19,10 @@ package struct LeadChange {
     private let target: any ControlTarget
     private let cause: LeadCause?
     private let report: (LeadProgress) -> Void
-    /// The latest progress, and when the callback was last called.
+    /// The latest progress, and when `report` was last called, in milliseconds of the boot clock.
     private var reported: (progress: LeadProgress, at: Int64)?
 
-    /// Prepares a change.
+    /// Prepares a failover or switchover on the controller `target`; nothing happens until it is run.
     ///
     /// `cause` is the origin of the change, for the log and the history; it is nil for a library call. `progress` is
     /// called whenever the stage changes, and once a second.
@@ -47,7 +47,8 @@ package struct LeadChange {
                 return try await execute(command: command).promotion
             }
         } catch {
-            // Fall back to two phases if leases were turned on meanwhile, or if a running replay can empty the queue.
+            // The single command has failed. Fall back to the two-phase protocol if leases were turned on meanwhile, or
+            // if the target still has queued writes that a running replay can deliver.
             let isSent = error.code == .replayPending && error.region.map(target.isSent) == true
             guard isSent || error.field == FailoverConfiguration.leaseField else { throw error }
         }
@@ -72,8 +73,9 @@ package struct LeadChange {
         while true {
             let machine = try target.present()
             guard machine.leases.closing?.number == number else {
-                // Another caller has ended this change. If the primary has changed, the failover has succeeded: an
-                // operator asserted that the primary is off, or another process finished its wait first.
+                // Another caller has ended this pending failover. If the primary has changed, it has succeeded: an
+                // operator asserted that the old primary is off, or another process finished waiting for the leases
+                // first.
                 guard machine.actingPrimary != failed else { throw Self.overtaken(number, machine) }
                 let done = Promotion(failed: failed, promoted: machine.actingPrimary, epoch: machine.epoch, events: [])
                 return timed(done, since: start)
@@ -140,8 +142,8 @@ package struct LeadChange {
         do throws(HoldfastError) {
             return try await finishHandover(number, to: region, within: within)
         } catch {
-            // Abort in a new task, because this one may be cancelled. If that fails too, the switchover is aborted at
-            // its deadline.
+            // Abort the switchover in a new task, because this task may be cancelled. If the abort fails too, the
+            // controller aborts the switchover at its deadline.
             await Task { [target, caller] in _ = try? await target.execute(.closing(.withdraw(number)), by: caller) }
                 .value
             throw error
@@ -175,7 +177,8 @@ package struct LeadChange {
         async throws(HoldfastError) -> Promotion
     {
         let start = target.source.elapsedMilliseconds
-        // This deadline uses the system's clock, because a test can stop the controller's clock.
+        // The time at which to give up, set once the leases have expired. It uses the system's clock, because a test
+        // can stop the controller's clock.
         var end: Int64?
         while true {
             let machine = try target.present()
@@ -222,7 +225,7 @@ package struct LeadChange {
         try await target.execute(command.caused(by: cause, version: target.commandVersion), by: caller)
     }
 
-    /// Adds to a promotion the time that has passed since lease grants stopped.
+    /// Records in a promotion for how many milliseconds no leases were granted, counted from `start`.
     private func timed(_ promotion: Promotion, since start: Int64) -> Promotion {
         var promotion = promotion
         promotion.closedMilliseconds = target.source.elapsedMilliseconds - start

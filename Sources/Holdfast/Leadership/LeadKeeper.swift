@@ -24,14 +24,14 @@ public import ServiceLifecycle
 /// `Documentation/Leases.md`.
 public final class LeadKeeper: Sendable {
     private struct State: Sendable {
-        /// The controller's latest response; nil before the first one.
+        /// The controller's latest response to a lease request; nil before the first one.
         var answer: Lease?
         /// The epoch of the lease, and the time on the clock of ``time`` until which a write may begin.
         var grant: (epoch: UInt64, until: Int64)?
         var writes = 0
-        /// Why the last request failed; nil if it succeeded.
+        /// Why the last lease request failed; nil if it succeeded.
         var failure: String?
-        /// The number of requests that have timed out since the last response.
+        /// The number of lease requests that have timed out since the controller last responded.
         var timeouts = 0
     }
 
@@ -99,7 +99,7 @@ public final class LeadKeeper: Sendable {
     /// The value can be outdated. Use it to redirect clients; only `write` decides whether this region may write.
     public var lead: Lead? { state.withLock { $0.answer?.lead } }
 
-    /// Runs `body` if this region holds a lease that is valid for at least half its duration.
+    /// Runs `body` if this region holds a lease of which at least half the duration remains.
     ///
     /// - Parameters:
     ///   - waitMilliseconds: How long to wait for a lease. The call does not wait if another region is known to be the
@@ -117,7 +117,7 @@ public final class LeadKeeper: Sendable {
         return try await body(epoch)
     }
 
-    /// Registers a write as in flight and returns its epoch; nil unless a lease is in its first half.
+    /// Counts a write as in flight and returns the lease's epoch; nil if there is no lease, or half of it has elapsed.
     private func begin() -> UInt64? {
         state.withLock { state in
             guard let grant = state.grant, time.elapsedMilliseconds < grant.until else { return nil }
@@ -173,8 +173,9 @@ public final class LeadKeeper: Sendable {
             let sent = time.elapsedMilliseconds
             let answer = try await renew(LeaseRequest(region: region, process: process, drained: drained), sentAt: sent)
             let confirmed = drained
-            // A confirmation is valid only for the very next request: any later response may have granted a new lease,
-            // under which this process may have written again.
+            // `drained` confirms to a pending switchover that this process has stopped writing. It is valid only for
+            // the very next request: any later response may have granted a new lease, under which this process may have
+            // written again.
             drained = nil
             if let answer, answer.asksDrained, state.withLock({ $0.writes == 0 }), (try? await isDrained()) == true {
                 drained = answer.closing
@@ -218,7 +219,7 @@ public final class LeadKeeper: Sendable {
         }
     }
 
-    /// Sends a request, with a timeout that doubles after each expiry, up to 16 seconds.
+    /// Sends a lease request, with a timeout that doubles after each expiry, up to 16 seconds.
     ///
     /// A short timeout recovers quickly from a dead connection or replica. But a cancelled request must repeat its name
     /// lookup and its handshake, so with a fixed timeout a region that needs longer for those would never get a

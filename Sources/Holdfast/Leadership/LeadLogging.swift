@@ -3,7 +3,7 @@ package import RegionFailover
 package import ReplayFormat
 
 extension LeadCause {
-    /// The cause of an automatic failover.
+    /// The cause that the log and the history record for an automatic failover: the failure detector.
     package static let detector = LeadCause(by: "the failure detector")
 }
 

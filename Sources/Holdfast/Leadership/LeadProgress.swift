@@ -10,15 +10,15 @@ public struct LeadProgress: Sendable, Hashable, CustomStringConvertible {
         case leases
         /// The old primary has not confirmed that all its writes are in the queues.
         case oldPrimary
-        /// The target has not received the last writes.
+        /// The region that is to become the primary has not yet received the old primary's last writes.
         case target
     }
 
-    /// The condition that the change is waiting for.
+    /// The condition that the failover or switchover is waiting for.
     public var stage: Stage
     /// The old primary, which keeps its role until the change completes.
     public var primary: RegionID
-    /// The pending change; nil while the target is catching up.
+    /// The pending failover or switchover; nil while the target is catching up, because none has been recorded yet.
     public var closing: Closing?
     /// The time since the controller stopped granting leases, in milliseconds.
     public var closedMilliseconds: Int64 = 0
@@ -26,7 +26,7 @@ public struct LeadProgress: Sendable, Hashable, CustomStringConvertible {
     public var leaseMilliseconds: Int64 = 0
     /// The target of a switchover; nil for a failover.
     public var target: RegionID?
-    /// The writes that the target has not received yet.
+    /// The summary of the queued writes that the target of the switchover has not received yet.
     public var behind = QueueSummary.empty
 
     /// A human-readable summary on one line.

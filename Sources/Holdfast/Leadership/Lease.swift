@@ -60,7 +60,7 @@ public struct Lease: Sendable, Hashable {
     public var closing: UInt64?
     /// Whether the controller asks the process to confirm the pending switchover with ``LeaseRequest/drained``.
     public var asksDrained: Bool
-    /// The length of the primary's queue while that still has writes from before its promotion; otherwise nil.
+    /// The number of entries queued for the primary, as long as some are from before its promotion; otherwise nil.
     var backlog: UInt64?
 
     /// Creates a response from the values that your transport has received.
@@ -69,7 +69,7 @@ public struct Lease: Sendable, Hashable {
         (self.validMilliseconds, self.againMilliseconds) = (validMilliseconds, againMilliseconds)
     }
 
-    /// The response of `machine` to a request from `region`.
+    /// Creates the response to a lease request from `region`, given the failover state in `machine`.
     package init(_ machine: FailoverMachine, for region: RegionID) {
         let (length, closing) = (
             machine.configuration.leaseMilliseconds ?? LeaseRecord.offMilliseconds, machine.leases.closing

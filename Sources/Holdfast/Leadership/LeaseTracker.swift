@@ -9,20 +9,22 @@ internal import Synchronization
 /// always safe.
 package final class LeaseTracker: Sendable {
     private struct State: Sendable {
-        /// The latest pending change that this process has seen, and when it first saw it.
+        /// The latest pending change of primary that this process has seen, and when it first saw it.
         var seen: (epoch: UInt64, number: UInt64, at: Int64)?
-        /// The last request of each process of the acting primary.
+        /// The last lease request of each process of the acting primary and when it arrived, by process ID.
         var holders: [UInt64: (request: LeaseRequest, at: Int64)] = [:]
     }
 
-    /// How long after the leases expire a failover is left for its initiator to complete, in milliseconds.
+    /// How long the initiator of a failover has to complete it after the leases have expired, in milliseconds.
+    ///
+    /// After that, the controller completes the failover itself.
     private static let callerMilliseconds: Int64 = 1000
 
     private let time: any TimeSource
     private let state = Lock(State())
-    /// Signalled on each promotion by a standalone controller.
+    /// Wakes the tasks that wait for a new primary; only a standalone controller signals it, on each promotion.
     let promotions = QueueSignal()
-    /// The number of switchovers that this process is driving; appends check for a pending change only if it is not 0.
+    /// The number of switchovers that this process is driving; while it is 0, appends skip the check for a pending one.
     let handovers = Atomic(0)
 
     package init(_ time: any TimeSource) { self.time = time }
@@ -39,7 +41,8 @@ package final class LeaseTracker: Sendable {
             if state.seen.map({ ($0.epoch, $0.number) < (machine.epoch, number) }) ?? true {
                 state.seen = (machine.epoch, number, now)
             }
-            // Another task may already have seen a newer change than the one in the caller's machine.
+            // `machine` is stale if another task has already seen a newer change of primary; never report its wait as
+            // over.
             guard let seen = state.seen, (seen.epoch, seen.number) == (machine.epoch, number) else { return .max }
             return machine.leases.needsClosing ? machine.leases.waitMilliseconds - (now - seen.at) : -1
         }
@@ -57,7 +60,8 @@ package final class LeaseTracker: Sendable {
         }
     }
 
-    /// Records a lease request, and returns the command that confirms a switchover once it is due.
+    /// Records a lease request, and returns the command that lets a pending switchover proceed once the old primary has
+    /// confirmed that all its writes are in the queues; otherwise nil.
     ///
     /// Every known process of the old primary must have reported that it is drained. A process that has sent no request
     /// for longer than the lease plus its safety margin is presumed dead.

@@ -18,7 +18,8 @@ package struct ControlOperation: Sendable {
     ///
     /// On the control socket, the permissions of the socket file control access instead.
     package let role: Role?
-    /// The allowed fields; any other is rejected, so that a misspelled or newer precondition is never ignored.
+    /// The JSON fields that a request may have; any other is rejected, so that a misspelled or newer precondition is
+    /// never ignored.
     package let members: [String]
     /// Decodes the request into a command; nil if the session has a dedicated handler instead.
     let command: Decoder?
@@ -29,7 +30,7 @@ package struct ControlOperation: Sendable {
         (self.role, self.members, self.command) = (role, members, command)
     }
 
-    /// The operations by name.
+    /// Every kind of request, by its name in the protocol.
     package static let all = [clients, primaries, settings, replays].reduce(into: [String: Self]()) {
         $0.merge($1) { _, _ in preconditionFailure("two operations have the same name") }
     }

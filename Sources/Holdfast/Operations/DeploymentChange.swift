@@ -16,10 +16,11 @@ package struct DeploymentChange: Sendable {
     private let regionsBefore: [RegionID]?
     /// Whether a region may be removed although it has queued writes.
     private let force: Bool
-    /// The limits for every queue; `nil` keeps the current limit, and `.some(nil)` removes it.
+    /// The new entry and byte limits of every queue; `nil` keeps the current limit, and `.some(nil)` removes it.
     private var (entriesMax, bytesMax): (UInt64??, UInt64??)
 
-    /// Parses a request; `present` is nil if there is no deployment yet.
+    /// Parses a `configure` request that changes the configuration `present`, which is nil if there is no deployment
+    /// yet.
     package init(_ json: JSON, changing present: FailoverConfiguration?) throws(JSONError) {
         let members = try BodyFields(json, known: Self.members)
         var local = present?.local
@@ -70,14 +71,14 @@ package struct DeploymentChange: Sendable {
         if !tiers.isEmpty { configuration.tiers = tiers }
     }
 
-    /// The limits of a queue after the change.
+    /// Returns a queue's limits `present` with the entry and byte limits of this request applied.
     package func limits(changing present: QueueLimits) -> QueueLimits {
         var limits = present
         (limits.entriesMax, limits.bytesMax) = (entriesMax ?? present.entriesMax, bytesMax ?? present.bytesMax)
         return limits
     }
 
-    /// Applies the change.
+    /// Stores the new configuration, and then updates each queue whose limits the request changes.
     package func perform(on target: any ControlTarget, ifEpoch: UInt64?) async throws(HoldfastError) -> [FailoverEvent]
     {
         let command = FailoverCommand.configure(configuration, limits: nil, force: force, ifEpoch: ifEpoch)

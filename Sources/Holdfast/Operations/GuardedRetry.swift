@@ -10,9 +10,12 @@ package struct GuardedRetry: Sendable {
     }
 
     package enum Refusal: Sendable {
-        /// Under `parkKey`, these unselected letters share keys with selected ones, which would be parked again.
+        /// These dead letters were not selected, but have the same keys as selected ones.
+        ///
+        /// Under the policy `parkKey`, the selected ones would therefore become dead letters again.
         case partOfKey([DeadLetter])
-        /// The letters at these positions, in ascending order, would follow newer writes of their keys.
+        /// The dead letters at these positions, in ascending order, would be delivered after newer writes of their
+        /// keys.
         case replaced([UInt64])
     }
 
@@ -32,7 +35,9 @@ package struct GuardedRetry: Sendable {
         (self.region, self.selection, self.policy) = (region, selection, policy)
     }
 
-    /// Checks the selection against `store`, and then executes the resulting commands through `perform`.
+    /// Checks in `store` that the selected dead letters are safe to retry, and then retries them through `perform`.
+    ///
+    /// With the policy `drop`, it first drops those whose key has a newer write in the queue.
     package func run(
         _ store: some StoreReading,
         perform: (FailoverCommand) async throws(HoldfastError) -> FailoverOutcome

@@ -7,14 +7,14 @@ package import TextFormats
 extension ReplaySettings {
     package static let names = standard.members("r").all.map(\.0)
 
-    /// The valid values of the settings.
+    /// The ranges of valid values for the replay settings.
     package enum Valid {
         package static let batchEntries = 1...UInt64(StoreLimits.callEntriesMax)
         package static let batchBytes = 1...UInt64(StoreLimits.callBytesMax)
-        /// For the rate and the attempts.
+        /// The valid range of the rate limit in entries per second, and of the maximum number of attempts.
         package static let count = 1...UInt64(UInt32.max)
         package static let bytesRate = 1...UInt64.max
-        /// For the timeout and the backoff.
+        /// The valid range of the send timeout and of the backoff bounds: up to one day.
         package static let milliseconds: ClosedRange<UInt64> = 1...86_400_000
     }
 

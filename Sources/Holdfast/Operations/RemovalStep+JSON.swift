@@ -17,7 +17,7 @@ extension RemovalStep {
         ]
     }
 
-    /// `caller`: The client, for the history.
+    /// Decodes the fields of a `remove` request; `caller` describes the client, for the history.
     init(_ members: JSONFields, by caller: String) throws(JSONError) {
         func range(_ pair: [UInt64]) throws(JSONError) -> ClosedRange<UInt64> {
             guard pair.count == 2, pair[0] <= pair[1] else {
