@@ -5,9 +5,9 @@ internal import ReplayStore
 public struct AppliedGap: Sendable, Hashable {
     /// The region that made the writes.
     public let origin: RegionID
-    /// The incarnation of its outbox.
+    /// The incarnation of the origin's outbox: a number that increases whenever its sequence numbers restart.
     public let incarnation: UInt64
-    /// The missing sequences.
+    /// The sequence numbers of the missing writes.
     public let sequences: ClosedRange<UInt64>
 }
 
@@ -21,7 +21,8 @@ extension AppliedTable {
         for row in rows where row.key.kind == .range {
             defer { previous = row }
             let (origin, incarnation) = (row.key.origin, row.key.incarnation)
-            // Nothing is known about the sequences below a floor.
+            // Find the highest sequence number that is accounted for: the end of the previous range, or the floor.
+            // Identities up to the floor are forgotten, so they do not count as a gap.
             let known =
                 (floors + [previous].compactMap(\.self))
                 .filter { $0.key.origin == origin && $0.key.incarnation == incarnation }.map(\.last).max() ?? 0

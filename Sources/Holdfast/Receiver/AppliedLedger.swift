@@ -31,7 +31,7 @@ public final class AppliedLedger: Sendable {
     private let opened: Lock<OpenLedger?>
     private let known: Lock<Known>
 
-    /// The state that can be read without waiting for a transaction.
+    /// A copy of the highest epoch and of the fatal error, if any, that can be read without waiting for a transaction.
     private struct Known: Sendable {
         var highestEpoch: UInt64
         var poison: HoldfastError?
@@ -117,7 +117,7 @@ public final class AppliedLedger: Sendable {
 
     private func release() {
         opened.withLock { ledger in
-            // Close the environment first: the lock on the directory must outlive every use of the file.
+            // Close the LMDB environment before unlocking the directory: the lock must outlive every use of the file.
             let directory = ledger?.directory
             let isPoisoned = ledger?.core.poison != nil
             ledger = nil
@@ -160,7 +160,7 @@ public final class AppliedLedger: Sendable {
         try await perform { (core) throws(HoldfastError) in try core.apply(writes, epoch: epoch, body) }
     }
 
-    /// Returns the writes that are new; changes nothing.
+    /// Returns the writes that the ledger has not recorded as applied; changes nothing.
     ///
     /// Use this for an effect outside the ledger, and mark the writes with ``record(_:epoch:)`` afterwards. After a
     /// crash in between, the writes count as new again, so the effect must be idempotent, like writing a file with a
@@ -190,7 +190,7 @@ public final class AppliedLedger: Sendable {
 
     // MARK: Reading and fencing
 
-    /// Reads the state as of the last call that returned.
+    /// Reads the receiver's key-value state, including the changes of every call that has returned.
     ///
     /// - Parameter body: Gets the state; it must not wait.
     /// - Returns: What `body` returns.
@@ -205,7 +205,7 @@ public final class AppliedLedger: Sendable {
     /// The highest epoch that the ledger has stored; 0 before the first.
     public var highestEpoch: UInt64 { known.withLock { $0.highestEpoch } }
 
-    /// Throws if the sender's epoch is below the highest one; otherwise stores it.
+    /// Throws if the sender's epoch is below the highest that the ledger has seen; otherwise stores it as the highest.
     ///
     /// The highest epoch is durable on return. If the sender's call has writes, pass the epoch to ``apply(_:epoch:_:)``
     /// instead: otherwise a sender with a higher epoch can be admitted between this check and the effect.
@@ -240,7 +240,7 @@ public final class AppliedLedger: Sendable {
         return try await Self.run(on: queue) { self.performNow(body) }.get()
     }
 
-    /// Runs `body` on the queue, and returns its result.
+    /// Runs `body` on the dispatch queue `queue`, and returns its result.
     ///
     /// The result is passed through a lock, because the thread sanitizer does not recognise that resuming a
     /// continuation synchronises the two threads.
@@ -269,7 +269,8 @@ public final class AppliedLedger: Sendable {
                 guard var core = ledger?.core else {
                     throw HoldfastError(code: .closed, message: "The ledger has been closed. Reopen it to continue.")
                 }
-                // If `body` throws, the ledger keeps its old state, except for `poison`.
+                // `body` changes a copy of the ledger's state. If it throws, the copy is discarded, but a fatal error
+                // (`poison`) is kept.
                 defer { if let poison = core.poison { known.withLock { $0.poison = poison.forLedger(path) } } }
                 let value = try body(&core)
                 ledger?.core = core

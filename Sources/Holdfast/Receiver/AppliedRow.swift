@@ -7,25 +7,26 @@ internal import ReplayStore
 /// or an incarnation can be any `UInt64`. If the database has only signed numbers, store `Int64(bitPattern:)`: the rows
 /// can be loaded in any order.
 public struct AppliedRow: Sendable, Hashable {
-    /// The kind of a row.
+    /// Whether a row records a range of applied writes, or the floor up to which identities are forgotten.
     public enum Kind: UInt8, Sendable, Hashable, CaseIterable {
-        /// The sequences from `first` to `last` were applied.
+        /// The writes with the sequence numbers from `first` to `last` were applied.
         case range = 0
-        /// The identities up to `incarnation` and `last` are forgotten, except those in a range; `first` is 0.
+        /// The origin's identities up to sequence number `last` of `incarnation` are forgotten, unless a range row
+        /// covers them.
         ///
-        /// An origin has at most one such row.
+        /// It is unknown whether those writes were applied. An origin has at most one such row, and its `first` is 0.
         case floor = 1
     }
 
     /// The primary key of a row.
     public struct Key: Sendable, Hashable {
-        /// The kind of the row.
+        /// Whether the row is a range of applied writes or a floor.
         public var kind: Kind
         /// The region that has numbered the writes.
         public var origin: RegionID
-        /// The incarnation of that numbering: it grows when the sequences start again.
+        /// The generation of the origin's sequence numbers, which increases whenever they restart.
         public var incarnation: UInt64
-        /// The first sequence of a range; 0 for a floor.
+        /// The first sequence number of a range of applied writes; 0 in a floor row.
         public var first: UInt64
 
         /// Creates a key from the columns of a table.
@@ -39,7 +40,7 @@ public struct AppliedRow: Sendable, Hashable {
 
     /// The primary key of the row.
     public var key: Key
-    /// The last sequence of the range or of the floor.
+    /// The last applied sequence number of a range, or the last forgotten one of a floor.
     public var last: UInt64
 
     /// Creates a row from the columns of a table.
@@ -70,6 +71,6 @@ public struct AppliedChanges: Sendable, Hashable {
     /// Rows to insert, or to update if the key exists.
     public var stored: [AppliedRow] = []
 
-    /// Whether nothing has to change.
+    /// Whether there are no rows to delete, insert or update.
     public var isEmpty: Bool { removed.isEmpty && stored.isEmpty }
 }

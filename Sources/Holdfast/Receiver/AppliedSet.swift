@@ -24,15 +24,15 @@ public import ReplayStore
 public struct AppliedSet: Sendable {
     /// Whether the write with an identity was applied.
     public enum Standing: Sendable, Hashable, CaseIterable {
-        /// It was not applied.
+        /// The write has not been applied.
         case new
-        /// It was applied.
+        /// The write has already been applied.
         case applied
-        /// Its identity is too old to be remembered, so it is unknown whether it was applied.
+        /// The write's identity is too old to be remembered, so it is unknown whether the write was applied.
         case forgotten
     }
 
-    /// The limits that bound the memory; only tests use other values than the defaults.
+    /// The maximum numbers of ranges, incarnations and origins, which bound the set's memory; only tests change them.
     package struct Limits: Sendable {
         package var ranges = StoreLimits.seenRangesMax
         package var incarnations = StoreLimits.seenIncarnationsMax
@@ -43,10 +43,11 @@ public struct AppliedSet: Sendable {
 
     private struct Origin: Sendable {
         var seen: SeenRanges
-        /// The floor in the stored rows.
+        /// The floor (the highest forgotten identity) as the receiver's table has it, so that its row can be deleted
+        /// when the floor rises.
         var storedFloor: SeenRanges.Number?
 
-        /// Adds an identity that is not forgotten; returns whether it is new.
+        /// Marks an identity, which must not be a forgotten one, as applied; returns false if it already was.
         mutating func add(_ identity: WriteIdentity) -> Bool {
             guard !seen.contains(SeenRanges.Number(identity)) else { return false }
             seen.insert(incarnation: identity.incarnation, first: identity.sequence, last: identity.sequence)
@@ -99,7 +100,7 @@ public struct AppliedSet: Sendable {
         }
     }
 
-    /// Adds the rows of one more origin to a set that does not have all origins.
+    /// Adds the stored rows of one more origin to a set that was loaded for only some origins.
     mutating func load(_ origin: RegionID, _ rows: [AppliedRow]) throws(HoldfastError) {
         known[origin] = try Self.load(origin, rows)
         origins?.insert(origin)
@@ -150,7 +151,9 @@ public struct AppliedSet: Sendable {
         try isApplied(identity, index: nil)
     }
 
-    /// Whether the write was applied; `index` is its index in the call, for the error.
+    /// Whether the write with this identity was applied; throws if that is unknown.
+    ///
+    /// `index` is the write's index in the caller's list of writes, which the error reports.
     func isApplied(_ identity: WriteIdentity, index: Int?) throws(HoldfastError) -> Bool {
         switch standing(of: identity) {
         case .new: return false
@@ -212,7 +215,8 @@ public struct AppliedSet: Sendable {
 
     // MARK: Rows
 
-    /// Returns the changes since the set was loaded, or since the last call of this method.
+    /// Returns the rows to delete and to store in your table, for all changes since the set was loaded or this method
+    /// was last called.
     public mutating func takeChanges() -> AppliedChanges {
         var changes = AppliedChanges()
         for (name, origin) in known where origin.seen.hasChanges {
@@ -228,7 +232,8 @@ public struct AppliedSet: Sendable {
             if origin.seen.floorChanged, let floor = origin.seen.floor {
                 let row = AppliedRow.floor(name, floor)
                 if let stored = origin.storedFloor { changes.removed.append(AppliedRow.floor(name, stored).key) }
-                // A floor that rises within an incarnation keeps its key, so do not delete its row.
+                // The key of a floor row changes only with the incarnation. If it is the same, update the row instead
+                // of deleting it.
                 changes.removed.removeAll { $0 == row.key }
                 changes.stored.append(row)
             }

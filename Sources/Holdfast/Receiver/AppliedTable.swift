@@ -79,9 +79,9 @@ public enum AppliedTable {
 
     // MARK: Statements
 
-    /// Locks the sentinel row, which has an empty origin and holds the highest epoch.
+    /// The statement that locks the sentinel row, which has an empty origin and holds the highest epoch.
     ///
-    /// Each call updates that row first, so only one transaction at a time reads and changes the other rows.
+    /// `apply` runs it first, so only one transaction at a time reads and changes the table's other rows.
     private static let lock = upsert(epochRow(0), last: "holdfast_applied.last")
 
     private static func epochRow(_ epoch: UInt64) -> String { "('', 2, 0, 0, \(Int64(bitPattern: epoch)))" }
@@ -102,7 +102,7 @@ public enum AppliedTable {
             """
     }
 
-    /// Parses a result of ``select(_:)``: applied writes, or the highest epoch.
+    /// Parses a result row of ``select(_:)``, which is either a row of applied identities or the highest epoch.
     static func parse(_ row: String) throws(HoldfastError) -> (row: AppliedRow?, epoch: UInt64?) {
         let fields = row.split(separator: " ", omittingEmptySubsequences: false)
         let numbers = fields.dropFirst().compactMap { Int64($0) }.map { UInt64(bitPattern: $0) }
@@ -119,7 +119,7 @@ public enum AppliedTable {
     /// The plan for a batch: which writes are new, and how to record them.
     private struct Step {
         var new: [OutstandingWrite]
-        /// The statements that mark the new writes.
+        /// The SQL statements that record the new writes as applied, and store the sender's epoch if it is higher.
         var statements: [String]
 
         init(_ writes: [OutstandingWrite], _ epoch: UInt64?, rows: [String]) throws(HoldfastError) {

@@ -96,7 +96,9 @@ public final class BatchReceiver: Sendable {
         return Response(status: 200, headers: self.headers, body: "")
     }
 
-    /// Waits for the batch's turn, and decodes it only then, because a compressed body takes less memory to hold.
+    /// Validates the request, waits until the preceding batch has been applied, and returns the decoded entries.
+    ///
+    /// It decodes only after the wait, because a compressed body takes less memory to hold.
     private func admit(_ body: [UInt8], of stream: String?, _ fields: [String: String]) async throws(Refusal)
         -> [QueueEntry]
     {

@@ -9,10 +9,10 @@ public struct FencingEpoch: Sendable, Hashable {
     /// The highest epoch that was admitted; 0 before the first.
     public private(set) var highest: UInt64
 
-    /// Creates a value from the stored number; 0 if none was stored.
+    /// Creates a value from the highest epoch that your database has stored; pass 0 if it has none.
     public init(highest: UInt64 = 0) { self.highest = highest }
 
-    /// Throws if an epoch is below the highest one; otherwise keeps it as the highest.
+    /// Throws if an epoch is below the highest one admitted so far; otherwise keeps it as the highest.
     ///
     /// - Parameter epoch: The sender's epoch, at least 1.
     /// - Returns: Whether it is higher than all earlier ones: store it then.

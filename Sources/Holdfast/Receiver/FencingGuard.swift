@@ -14,7 +14,7 @@ public import ReplayStore
 public final class FencingGuard: Sendable {
     /// A guard is a ledger that records no writes, only the epoch.
     private let ledger: AppliedLedger
-    /// Much more than the two stored rows need.
+    /// The LMDB map size, 16 MiB, which is far more than the guard's two rows (format and epoch) need.
     private static let mapSizeBytes = 16 << 20
 
     private init(_ ledger: AppliedLedger) { self.ledger = ledger }
@@ -43,7 +43,7 @@ public final class FencingGuard: Sendable {
     /// The highest epoch that the guard has stored; 0 before the first.
     public var highest: UInt64 { ledger.highestEpoch }
 
-    /// Throws if the sender's epoch is below the highest one; otherwise stores it.
+    /// Throws if the sender's epoch is below the highest that the guard has seen; otherwise stores it as the highest.
     ///
     /// The highest epoch is durable on return, so older senders stay refused after a crash.
     ///

@@ -73,19 +73,20 @@ struct LedgerCore: Sendable {
         return value
     }
 
-    /// Reads the state of the last commit.
+    /// Runs `body` with the receiver's key-value state as of the last commit.
     mutating func read<Value>(
         _ body: (borrowing LedgerState) throws(HoldfastError) -> Value
     ) throws(HoldfastError) -> Value {
         try body(LedgerState(try beginRead(), tables.state))
     }
 
-    /// The new writes in their order; of repeated ones, only the first.
+    /// Returns the writes that have not been applied, in order; of several with the same identity, only the first.
     mutating func filter(_ writes: [OutstandingWrite]) throws(HoldfastError) -> [OutstandingWrite] {
         // The caller is about to apply the new writes, so check that the ledger has not been moved or replaced.
         if let gone = place.gone { throw gone }
         try load(writes, try beginRead())
-        // Insert into a throwaway copy; the rows that were just loaded stay cached in `self`.
+        // Mark the writes as applied in a throwaway copy, which finds the new ones without recording them. The rows
+        // that were just loaded stay cached in `self`.
         var copy = self
         return try copy.insert(writes)
     }
@@ -123,14 +124,17 @@ struct LedgerCore: Sendable {
         }
     }
 
-    /// Reads the rows of the writes' origins if they are not in memory; throws if the call has too many writes.
+    /// Loads the applied identities of the writes' origins into the cache, unless they are there already.
+    ///
+    /// It throws if there are more writes than one call may have.
     private mutating func load(_ writes: [OutstandingWrite], _ lmdb: borrowing Transaction) throws(HoldfastError) {
         try StoreLimits.checkCall(writes.count)
         let wanted = Set(writes.map(\.origin))
         var missing = wanted.subtracting(applied.origins ?? [])
         if missing.isEmpty { return }
         if missing.count + (applied.origins?.count ?? 0) > limits.origins {
-            // The cache is full. Every row is on disk, so evict them all and reload those that are needed.
+            // The cache would have too many origins. Every row is on disk, so evict them all and reload those that are
+            // needed.
             applied = AppliedSet(origins: [], limits: limits)
             missing = wanted
         }
@@ -164,7 +168,7 @@ struct LedgerCore: Sendable {
         }
     }
 
-    /// Writes the rows of identities that changed.
+    /// Writes the changes of the cached set of applied identities to the ledger's table `applied`.
     private mutating func store(_ state: inout LedgerState) throws(HoldfastError) {
         let changes = applied.takeChanges()
         for key in changes.removed { try state.delete(Self.key(of: key), in: tables.applied) }
@@ -227,7 +231,8 @@ struct LedgerCore: Sendable {
     /// last page, which would look like a truncated file.
     private func extend(changes: Int, bytes: Int) throws(HoldfastError) {
         let used = Int(try engine { () throws(LMDBError) in try environment.usedBytes() })
-        // A change copies the pages on the path to its leaf, splits some of them, and adds to the list of free pages.
+        // Estimate the worst case: each change copies the pages on the path to its leaf, splits some of them, and adds
+        // to LMDB's list of free pages.
         let end = used + 2 * bytes + (changes + 1) * Self.pagesOfChange * pageSize
         let limit = System.fileSizeMax
         guard Int64(end) <= limit else {

@@ -170,7 +170,7 @@ struct OpenLedger: Sendable {
         try engine { () throws(LMDBError) in try lmdb.database(table.rawValue, create: create) }
     }
 
-    /// The tables; nil if the file has no complete ledger.
+    /// Opens the ledger's three LMDB tables; nil if the creation of the ledger has not been committed.
     private static func tables(_ lmdb: borrowing Transaction) throws(HoldfastError) -> LedgerTables? {
         guard let ledger = try table(.ledger, lmdb) else { return nil }
         try checkFormat(lmdb, ledger)

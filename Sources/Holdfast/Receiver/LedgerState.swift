@@ -16,11 +16,12 @@ public struct LedgerState: ~Copyable {
 
     var lmdb: Transaction
     private let table: Database
-    /// The number of pairs that were set or removed.
+    /// The number of key-value pairs that this transaction has set or removed.
     private(set) var changes = 0
-    /// The total size of the pairs that were set, in bytes.
+    /// The total size of the keys and values that this transaction has set, in bytes.
     private(set) var bytes = 0
-    /// The first error of LMDB: the transaction must not commit then, even if the receiver ignores the error.
+    /// The first LMDB error in this transaction; if set, the transaction must not commit, even if the receiver's
+    /// closure has ignored the error.
     private(set) var failure: HoldfastError?
 
     init(_ lmdb: consuming Transaction, _ table: Database) {
@@ -45,12 +46,13 @@ public struct LedgerState: ~Copyable {
 
     /// The value of a key, both as text in UTF-8; nil when there is none.
     ///
-    /// The limits and errors are those for bytes. Bytes of the value that are not valid UTF-8 become U+FFFD.
+    /// The limits and errors are those of the overload for bytes. Bytes of the value that are not valid UTF-8 become
+    /// U+FFFD.
     public func value(for key: String) throws(HoldfastError) -> String? {
         try value(for: Array(key.utf8)).map { String(decoding: $0, as: UTF8.self) }
     }
 
-    /// Calls `body` with each pair from a key on, in the order of the keys' bytes.
+    /// Calls `body` with each key and value, starting at `key`, in the byte order of the keys.
     ///
     /// - Parameters:
     ///   - key: The key to start with, which need not exist; empty for all.
@@ -109,7 +111,7 @@ public struct LedgerState: ~Copyable {
         try put(Row.seal(value, key: key, in: LedgerTable.state), for: key, in: table)
     }
 
-    /// Sets the value of a key, both as text in UTF-8; the limits and errors are those for bytes.
+    /// Sets the value of a key, both as text in UTF-8, with the same limits and errors as the overload for bytes.
     public mutating func set(_ value: String, for key: String) throws(HoldfastError) {
         try set(Array(value.utf8), for: Array(key.utf8))
     }
@@ -125,7 +127,7 @@ public struct LedgerState: ~Copyable {
         return try delete(key, in: table)
     }
 
-    /// Removes a key, as text in UTF-8, and its value; the result and the errors are those for bytes.
+    /// Removes a key, given as text in UTF-8, and its value, with the same result and errors as the overload for bytes.
     @discardableResult
     public mutating func remove(_ key: String) throws(HoldfastError) -> Bool { try remove(Array(key.utf8)) }
 

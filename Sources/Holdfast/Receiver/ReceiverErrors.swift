@@ -4,7 +4,7 @@ internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
 
-// The errors of the receiver's side.
+// The errors of the types with which a receiver deduplicates writes: `AppliedSet`, `AppliedTable` and `AppliedLedger`.
 
 extension HoldfastError {
     static func appliedRows(_ origin: RegionID, _ what: String) -> Self {
@@ -75,7 +75,7 @@ extension HoldfastError {
         return error
     }
 
-    /// A damaged row of a ledger.
+    /// The error for a row or table of a ledger that is missing or cannot be decoded; `what` names it.
     static func ledgerRow(_ what: String, _ error: FormatError) -> Self {
         Self(
             code: .damaged,
@@ -97,7 +97,7 @@ extension HoldfastError {
         )
     }
 
-    /// Rewords an error from opening, so that it refers to a ledger instead of a store.
+    /// Rewords an error from opening or creating a ledger, so that its message refers to a ledger instead of a store.
     func forOpeningLedger(_ path: String) -> Self {
         var error = forLedger(path)
         switch code {
@@ -117,7 +117,7 @@ extension HoldfastError {
         return error
     }
 
-    /// Rewords an error from a call, so that it refers to a ledger instead of a store.
+    /// Adds the ledger's path to an error, and rewords a system error that refers to a store instead of a ledger.
     func forLedger(_ path: String) -> Self {
         var error = at(path)
         switch code {

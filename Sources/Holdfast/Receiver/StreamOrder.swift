@@ -9,9 +9,9 @@ internal import ReplayStore
 final class StreamOrder: Sendable {
     private struct Stream: Sendable {
         var through: UInt64 = 0
-        /// The number of batches that are being applied.
+        /// The number of this stream's batches that are being applied now.
         var applying = 0
-        /// When the stream began, or last had a batch committed.
+        /// When this process first saw the stream, or last committed one of its batches, in milliseconds.
         var changedAt: Int64
     }
 
@@ -25,18 +25,23 @@ final class StreamOrder: Sendable {
     private let heldBytesMax: Int
     private let time: any TimeSource
 
+    /// The maximum number of streams that are tracked.
+    ///
     /// A sender begins a new stream after each failure, so the least recently active ones are evicted.
     private static let streamsMax = 1024
     private static let heldBatchesMax = 1024
-    /// The limits on holding a batch: while its stream makes no progress, and in total.
+    /// How long a batch may wait for its predecessor: while its stream makes no progress, and in total.
     static let (idleMilliseconds, heldMilliseconds): (Int64, Int64) = (2000, 20_000)
 
     init(heldBytesMax: Int, time: any TimeSource) { (self.heldBytesMax, self.time) = (heldBytesMax, time) }
 
-    /// The number of batches that are held now.
+    /// The number of batches that are now waiting for their predecessors to be applied.
     var heldBatches: Int { state.withLock { $0.held.batches } }
 
-    /// Waits until the stream has been applied through `position`; false if the batch of `bytes` must be refused.
+    /// Waits until the stream `name` has been applied through `position`; false if the waiting batch must be refused.
+    ///
+    /// That happens if the stream is unknown, the buffer has no room for a batch of size `bytes`, or the wait times
+    /// out.
     func wait(for position: UInt64, of name: String, bytes: Int) async -> Bool {
         let (isDue, isHeld) = state.withLock { state in
             // A sender pipelines only after a response in the same stream. So if the stream is unknown here, its

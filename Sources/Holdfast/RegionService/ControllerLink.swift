@@ -14,7 +14,7 @@ public protocol ControllerLink: Sendable {
     func send(_ message: [UInt8]) async throws -> [UInt8]
 }
 
-// The messages are those of the control socket, without the length prefix.
+// Requests to the controller, encoded as messages of the control socket without the length prefix.
 
 extension ControllerLink {
     func lease(_ request: LeaseRequest) async throws -> Lease {
@@ -28,7 +28,8 @@ extension ControllerLink {
 
     /// Sends a request, and returns a required field of the response.
     ///
-    /// The caller deletes or commits writes on success, so a bare "ok" from some other server must not count as one.
+    /// The caller deletes or commits writes on success. Requiring the field keeps a bare "ok" from a server that is not
+    /// a controller from counting as a success.
     func ask<Value: JSONReadable>(_ request: ControlMessage, expecting name: String, _ type: Value.Type) async throws
         -> Value
     {
@@ -60,7 +61,8 @@ extension ControlTarget {
                 let answer = try await ControlSession(by: "a link") { self }.answer(request) { _ in }
                 guard request.kind == "append" else { return answer.linked }
             }
-            // Omit the receipts: with many regions, they would exceed the response size that a link reads.
+            // Omit the append's receipts from the response: with many regions, they would exceed the size that a link
+            // reads.
             return ControlMessage("ok", ["queued": true]).linked
         } catch {
             return ControlMessage(error).linked

@@ -10,7 +10,8 @@ internal import ReplayStore
 final class OutboxRelay: RegionWorker {
     /// The retry delay after a failure, which is also the polling interval for the writes of other processes.
     private static let pauseMilliseconds: Int64 = 200
-    /// The interval between gap checks, and the longer one after a failed check, since the table may not exist.
+    /// The interval between checks for gaps in the writes that this database has applied, and the longer interval after
+    /// a failed check, since the table `holdfast_applied` may not exist.
     private static let (auditMilliseconds, failedAuditMilliseconds): (Int64, Int64) = (1000, 60_000)
 
     let failure = Lock<(any Error)?>(nil)
@@ -22,7 +23,7 @@ final class OutboxRelay: RegionWorker {
     private let query: RegionService.Query
     private let append: @Sendable ([OutstandingWrite], [RegionID]) async throws -> Void
     private let logger: Logger
-    /// Measures how long a batch takes.
+    /// The clock with which the relay times each batch, in order to adapt the batch size.
     private let time: any TimeSource
     /// The last wall-clock time at which the outbox was known to belong to this region; initially the start time.
     private let ownedAt = Lock(System.wallMilliseconds)
@@ -74,7 +75,8 @@ final class OutboxRelay: RegionWorker {
         }
     }
 
-    /// Repairs the outbox if necessary, and appends its oldest writes; returns whether it may have more.
+    /// Repairs the outbox if necessary, and appends its oldest writes to the queues; returns whether more may be
+    /// waiting.
     private func relay() async throws -> Bool {
         let now = System.wallMilliseconds
         let copied = try await OutboxRepair.adopt(for: region, ownedAt: ownedAt.withLock { $0 }, query: query)
@@ -98,7 +100,8 @@ final class OutboxRelay: RegionWorker {
         }
     }
 
-    /// Appends and deletes one batch, and adapts the size of the next one; returns whether the outbox may have more.
+    /// Moves one batch from the outbox to the queues, and adapts the size of the next; returns whether more may be
+    /// waiting.
     private func appendFirst() async throws -> Bool {
         let started = time.elapsedMilliseconds
         var count = 0
@@ -108,8 +111,8 @@ final class OutboxRelay: RegionWorker {
                 try await append(writes, others)
             }
         } catch  where count > OutboxTable.writesMax {
-            // A body limit or a full queue may reject only the grown batch, so shrink it and retry. Any other error
-            // will recur at the base size, and is reported then.
+            // The failed batch was larger than the base size, and may have exceeded a body limit or a queue's limit, so
+            // shrink it and retry. Any other error will recur at the base size, and is reported then.
             let now = time.elapsedMilliseconds
             growth.withLock { $0.failed(count, after: now - started, at: now) }
             return true

@@ -8,10 +8,12 @@ internal import ReplayStore
 /// Each statement is its own transaction. Their order makes a repair idempotent: it can be interrupted and repeated,
 /// even by several processes at once.
 enum OutboxRepair {
-    /// Renumbers an incarnation's writes from `sequence` on, and all future writes, into new incarnations.
+    /// Moves the outbox's writes of `incarnation` from `sequence` on, and all future writes, to new incarnations.
+    ///
+    /// Their sequence numbers restart at 1, so they cannot collide with identities that other regions already have.
     static func renumber(_ incarnation: UInt64, from sequence: UInt64, query: RegionService.Query) async throws {
-        // The update waits for transactions that are saving a write. It leaves the incarnation just below the new one
-        // unused, for the renumbered writes.
+        // Give future writes a new incarnation; the update waits for transactions that are saving a write. At least one
+        // incarnation below the new one stays unused, for the writes that the next statement renumbers.
         let next = max(UInt64(max(0, System.wallMilliseconds)), incarnation + 2)
         _ = try await query(
             """
@@ -19,7 +21,8 @@ enum OutboxRepair {
             WHERE id = 1 AND incarnation = \(incarnation)
             """
         )
-        // The renumbered writes must still sort before all writes that have been saved since.
+        // Move the existing writes to the incarnation just below the lowest later one, so that they still sort before
+        // all writes that have been saved since the counter changed.
         _ = try await query(
             """
             UPDATE holdfast_outbox SET sequence = sequence - \(sequence - min(1, sequence)), incarnation = (
@@ -55,7 +58,8 @@ enum OutboxRepair {
     private static func setAside(madeBefore time: Int64, query: RegionService.Query) async throws -> Int {
         let copied = try await query("SELECT 'x' FROM holdfast_outbox WHERE made_ms < \(time)").count
         if copied > 0 {
-            // Their origin relays them itself. They are kept in case that region is gone, or was merely renamed.
+            // The region that made these writes relays them from its own outbox. Keep a copy in another table, in case
+            // that region is gone or was merely renamed.
             for statement in [
                 OutboxTable.schema(ofOutbox: "holdfast_outbox_copied"),
                 """
@@ -65,7 +69,8 @@ enum OutboxRepair {
                 "DELETE FROM holdfast_outbox WHERE made_ms < \(time)",
             ] { _ = try await query(statement) }
         }
-        // The counter would continue the other region's sequence, which receivers would see as a gap.
+        // Start a new incarnation. Otherwise this region's writes would continue the sequence numbers of the region
+        // from which the database was copied, and receivers would see the earlier numbers as a gap.
         let counter = try await query(
             """
             SELECT CAST(counter.incarnation AS TEXT) || ' ' || coalesce(

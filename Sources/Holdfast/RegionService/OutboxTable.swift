@@ -119,7 +119,8 @@ public enum OutboxTable {
     {
         try OutstandingWrite.checkSizes(key: key, value: value)
         let now = System.wallMilliseconds
-        // The clock is appended to the value column, so that existing tables need no migration.
+        // The write's `clock` field, which holds a request ID, is appended to the value column after a space, so that
+        // existing tables need no new column.
         let rest = clock.isEmpty ? "" : " " + base64Text(clock)
         return [
             counting(1),
@@ -131,9 +132,10 @@ public enum OutboxTable {
         ]
     }
 
-    /// The statement that advances the counter, and locks it until the end of the transaction.
+    /// The statement that adds `step` to the outbox's sequence counter, and locks its row until the transaction ends.
     ///
-    /// `save` takes the lock before the change, so that changes run in the order of their numbers.
+    /// `save` takes the lock before the application's change, so that changes run in the order of their sequence
+    /// numbers.
     private static func counting(_ step: Int) -> String {
         // A new counter takes the time as its incarnation, so that its writes do not reuse earlier identities.
         """
@@ -210,7 +212,9 @@ public enum OutboxTable {
         return receipt
     }
 
-    /// The WHERE condition that selects the next batch of rows; nil if there are none.
+    /// The WHERE condition that selects the next batch of outbox rows, within ``bytesMax``; nil if there are none.
+    ///
+    /// Each element of `sizes` has the incarnation, the sequence number and the size in bytes of one row.
     private static func last(of sizes: [String]) throws(HoldfastError) -> String? {
         var (last, bytes): ([Int64]?, Int64) = (nil, 0)
         for row in sizes {

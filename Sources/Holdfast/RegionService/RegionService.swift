@@ -26,7 +26,9 @@ public final class RegionService: Sendable {
     /// The components that exist only in the region that hosts the store.
     typealias Home = (controller: RegionFailoverController, replay: ReplayService, readmits: Bool)
 
-    /// The shutdown budgets of the relay and then the replay; Docker kills a process ten seconds after SIGTERM.
+    /// How long a shutdown waits first for the outbox relay, and then for the replay's sends in flight.
+    ///
+    /// The sum must stay below ten seconds, after which Docker kills a process that has received SIGTERM.
     private static let (relayMilliseconds, replayMilliseconds): (Int64, Int64) = (2000, 5000)
 
     /// The region of this process.
@@ -102,8 +104,8 @@ public final class RegionService: Sendable {
         lease: @escaping @Sendable (LeaseRequest) async throws -> Lease
     ) {
         (self.region, self.worker, self.home) = (region, worker, home)
-        // With an outbox, the keeper must hold back writes until a new primary has applied its backlog. With a
-        // write-ahead log, the store itself refuses entries from a primary that is behind.
+        // With an outbox, the keeper must hold back writes until a new primary has applied the writes that were queued
+        // for it. With a write-ahead log, the store itself refuses entries from a primary that is behind.
         keeper = LeadKeeper(
             region: region,
             time: SystemTime(),
@@ -184,7 +186,8 @@ public final class RegionService: Sendable {
     /// - Throws: ``HoldfastError``, with `unknownRegion` or `replayerActive`, or when the store cannot be used any
     ///   more.
     public func run() async throws {
-        // Run the parts in a detached task, so that a cancellation stops them in order instead of all at once.
+        // Run the lease keeper, the relay, the replay and the controller in a detached task, so that a cancellation
+        // stops them in order instead of all at once.
         let parts = Task.detached { await self.runParts() }
         let failure = await withTaskCancellationHandler {
             #if ServiceLifecycleSupport
@@ -234,7 +237,8 @@ extension RegionFailoverController {
     fileprivate func readmitReturned() async {
         guard failover.committed.statuses.contains(where: \.awaitsReadmission) else { return }
         for row in await health().regions where row.role.awaitsReadmission(row.state) && row.oldestMilliseconds < 1000 {
-            // If readmission is rejected, for example for missing writes, the health and the metrics still show it.
+            // Ignore a rejected readmission, for example for missing writes: the health report and the metrics still
+            // show that the region awaits it.
             _ = try? await readmit(row.region, maximumPending: FailoverMachine.advisedMaximumPending(row.entries))
         }
     }

@@ -5,14 +5,15 @@ internal import ReplayStore
 ///
 /// It is either the outbox relay or the writer of a write-ahead log.
 protocol RegionWorker: Sendable {
-    /// The error of the last attempt; nil if it succeeded.
+    /// The error of the worker's last attempt to send writes to the store; nil if it succeeded.
     var failure: Lock<(any Error)?> { get }
     var stop: WorkerStop { get }
 
     /// Whether everything that the region has committed is in the queues; a switchover waits for that.
     func isDrained() async throws -> Bool
 
-    /// Works until the task is cancelled, or until ``WorkerStop/wakeUps`` has ended and nothing is left to do.
+    /// Sends writes to the store until the task is cancelled, or until ``WorkerStop/wakeUps`` has ended and none are
+    /// left.
     func work() async
 }
 
