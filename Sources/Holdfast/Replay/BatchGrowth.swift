@@ -8,19 +8,21 @@ struct BatchGrowth: Sendable {
     let base: Int
     private(set) var entries: Int
     private var cooldown = Cooldown()
-    /// The size of the last batch that failed.
+    /// The number of entries in the last batch that failed.
     private var failedEntries = 0
 
-    /// The upper limit; even with tiny entries, the JSON overhead of this many is about 3 MB.
+    /// The maximum number of entries in a batch; the JSON overhead alone of this many entries is about 3 MB.
     static let entriesMax = 16_384
-    /// The longest response time at which a batch grows.
+    /// The longest response time, in milliseconds, after which the batch size may still grow.
     ///
     /// A slower batch would delay a pause or a shutdown, and hold the receiver's transaction open for too long.
     static let timelyMilliseconds: Int64 = 1000
 
     init(from base: Int) { (self.base, entries) = (base, base) }
 
-    /// Records a delivered batch; `timely` is the longest response time that allows growth.
+    /// Adapts the batch size after `count` entries were delivered in `milliseconds`.
+    ///
+    /// The size grows if that took at most `timely` milliseconds, and shrinks if it took more than twice as long.
     mutating func succeeded(_ count: Int, after milliseconds: Int64, timely: Int64, at now: Int64) {
         if count >= failedEntries { cooldown.reset() }
         if milliseconds > 2 * timely {
@@ -30,7 +32,8 @@ struct BatchGrowth: Sendable {
         }
     }
 
-    /// Records that a batch above the base size has failed.
+    /// Halves the batch size and suspends its growth, after a batch of `count` entries, above the base size, has
+    /// failed.
     mutating func failed(_ count: Int, after milliseconds: Int64, at now: Int64) {
         (entries, failedEntries) = (max(base, count / 2), count)
         cooldown.begin(afterFailureOf: milliseconds, at: now)

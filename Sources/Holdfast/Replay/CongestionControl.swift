@@ -20,7 +20,7 @@ internal import ReplayFormat
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
 struct CongestionControl: Sendable {
-    /// The limits of the next send.
+    /// The limits of the next send: how long to wait before it, and how many entries and bytes its batch may have.
     struct Allowance: Sendable, Hashable {
         /// The wait before the send, in milliseconds.
         var waitMilliseconds: Int64
@@ -28,7 +28,7 @@ struct CongestionControl: Sendable {
         var bytes: Int
     }
 
-    /// The part of the pace that failures reduce.
+    /// The batch size and the send rate, which failures reduce, and the state that controls how they grow back.
     private struct Level {
         /// The maximum number of entries in a batch while the region is reachable.
         var batch: Double
@@ -37,21 +37,26 @@ struct CongestionControl: Sendable {
         /// The batch size and the rate at the last failure; growth is fast up to 90 % of these.
         var failedBatch = 0.0
         var failedRate = 0.0
-        /// The last small step of the rate, in entries per second squared; 0 during large steps.
+        /// How fast the rate last grew in the slow phase, in entries per second squared; 0 in the fast phase.
+        ///
+        /// The slow phase begins at 90 % of the rate that last failed.
         var smallStep = 0.0
     }
 
     private(set) var settings: ReplaySettings
     private var level: Level
-    /// The level before the current run of failures; nil if the region has reported an overload.
+    /// The batch size and rate from before the current series of failures, which the next success may restore; nil if
+    /// there is no such series, or the region has reported an overload.
     private var levelBefore: Level?
     /// The number of failed sends since the last successful one.
     private(set) var failures: UInt32 = 0
-    /// How often the pace was halved since the last successful send.
+    /// How often the batch size and the rate were halved since the last successful send.
     private var halvings: UInt32 = 0
-    /// Whether the region could not be reached since the last successful send.
+    /// Whether a send has failed to reach the region since the last successful one, in which case batches stay small.
     private(set) var isProbing = false
-    /// Decides whether the pace is restored after failures; `levelKept` saves that pace while a lower one is tested.
+    /// The test that decides whether a success restores the batch size and rate from before the failures.
+    ///
+    /// `levelKept` saves those values while the test measures the throughput at the reduced ones.
     private var trial = CongestionProbe()
     private var levelKept: Level?
     /// The duration of the last successful send, in milliseconds; nil before the first.
@@ -74,12 +79,14 @@ struct CongestionControl: Sendable {
 
     /// The current maximum number of entries in a batch.
     var batch: Double { isProbing ? min(level.batch, Double(Self.batchAtFirst)) : level.batch }
-    /// The batch limit, including growth to `grown` entries by ``LinkTuning``, which applies only at the full pace.
+    /// The maximum number of entries in the next batch, which is `grown` if ``LinkTuning`` has raised the size to that.
+    ///
+    /// `grown` applies only if the last send succeeded and the batch size has reached the limit in the settings.
     func batch(grownTo grown: Int?) -> Double {
         guard let grown, failures == 0, batch >= Double(settings.batchEntriesMax) else { return batch }
         return Double(grown)
     }
-    /// The current rate in entries per second; nil for no limit.
+    /// The rate limit that failures have imposed, in entries per second; nil for no limit.
     var rate: Double? { level.rate }
 
     /// Applies new settings from the next send on.
@@ -87,7 +94,8 @@ struct CongestionControl: Sendable {
         guard new != settings else { return }
         level.batch = min(level.batch, Double(new.batchEntriesMax))
         settings = new
-        // Drop the delay that the old rate limits have caused: it would be too long for a higher limit.
+        // Cancel the wait that earlier sends incurred under the old rate limits: it would be too long for a higher
+        // limit.
         (entriesPaidAt, bytesPaidAt) = (0, 0)
     }
 
@@ -121,7 +129,7 @@ struct CongestionControl: Sendable {
         }
     }
 
-    /// Records a successful send that took `milliseconds`, and increases the pace.
+    /// Records a successful send that took `milliseconds`, and increases the batch size and the rate.
     mutating func succeeded(entries: Int, after milliseconds: Int64, at now: Int64) {
         if !isProbing, !isOverloaded, Double(entries) + 1 > batch { tryLowerPace(entries, at: now) }
         (failures, halvings) = (0, 0)
@@ -138,7 +146,7 @@ struct CongestionControl: Sendable {
         peak = max(peak, seen)
         growBatch(entries, milliseconds)
         if let current = level.rate {
-            // The step is in proportion to the time that has passed, up to one second.
+            // Raise the rate in proportion to the time since it last changed, counting at most one second.
             let seconds = Double(min(1000, max(0, now - (lastGrowth ?? now)))) / 1000
             let isFar = current < 0.9 * level.failedRate
             level.smallStep = isFar ? 0 : min(peak / 5, max(level.smallStep, peak / 100) * (1 + seconds))
@@ -149,7 +157,9 @@ struct CongestionControl: Sendable {
     /// Whether the region has reported an overload since the last success.
     private var isOverloaded: Bool { halvings > 0 && levelBefore == nil }
 
-    /// Feeds a delivery to the ``CongestionProbe``, and saves or restores the pace when the probe switches.
+    /// Reports a delivery to the ``CongestionProbe``, which compares the throughput at the full and the reduced pace.
+    ///
+    /// It saves the full pace when the probe switches to the reduced one, and restores it when the probe switches back.
     private mutating func tryLowerPace(_ entries: Int, at now: Int64) {
         let wasKept = trial.isPaceKept
         trial.delivered(entries, after: failures, at: now)
@@ -157,7 +167,8 @@ struct CongestionControl: Sendable {
         if !wasKept, trial.isPaceKept, let levelKept { (level, levelBefore) = (levelKept, nil) }
     }
 
-    /// Undoes the reduction from the last failures, if the previous batch size would finish within half the timeout.
+    /// Restores the batch size and the rate from before the last failures, if a batch of that size would probably
+    /// finish within half the timeout.
     private mutating func returnToLevelBefore(_ entries: Int, _ milliseconds: Int64) {
         guard var before = levelBefore else { return }
         levelBefore = nil
@@ -181,13 +192,13 @@ struct CongestionControl: Sendable {
         level.batch = min(Double(settings.batchEntriesMax), batch + max(1, step))
     }
 
-    /// Records that a send did not reach the region.
+    /// Records that a send did not reach the region, which keeps batches small until one succeeds.
     mutating func missed() {
         failures += 1
         isProbing = true
     }
 
-    /// Records a send that failed or timed out, and halves the pace.
+    /// Records a send that failed or timed out, and halves the batch size and the rate.
     ///
     /// `isOverloaded`: Whether the region has reported an overload, or asked for a delay.
     mutating func failed(at now: Int64, isOverloaded: Bool = false) {
@@ -198,8 +209,8 @@ struct CongestionControl: Sendable {
         if let observed {
             let carried = min(rate ?? .infinity, observed)
             if halvings == 0 { level.failedRate = carried }
-            // Keep the rate above 1/64 of the peak: below that, small batches and backoff protect the region well
-            // enough.
+            // Halve the rate, but not below 1/64 of the highest measured throughput: from there on, small batches and
+            // backoff protect the region well enough.
             level.rate = max(1, peak / 64, (halvings == 0 ? carried : rate ?? carried) / 2)
         }
         failures += 1
@@ -208,7 +219,8 @@ struct CongestionControl: Sendable {
         lastGrowth = now
     }
 
-    /// Records a rejection during the search for a bad entry; it counts as a failure, but does not reduce the pace.
+    /// Counts a rejected batch as a failure without reducing the batch size or the rate, because it is no sign of
+    /// overload.
     mutating func refused() { failures += 1 }
 
     /// The upper bound of the backoff before the next attempt, in milliseconds.
@@ -217,9 +229,10 @@ struct CongestionControl: Sendable {
             ? quickBackoffMilliseconds(after: failures) : settings.backoffMaxMilliseconds(after: failures)
     }
 
-    /// The backoff bound for a region that is probably not overloaded; it starts at the last response time.
+    /// The upper bound of the backoff, in milliseconds, for a region that is probably not overloaded.
     ///
-    /// One of several servers may be down, and the next attempt can reach another one.
+    /// It starts at the last response time, and doubles with each failure. A short wait suits the case that one of
+    /// several servers is down, because the next attempt can reach another one.
     func quickBackoffMilliseconds(after failures: UInt32) -> Int64 {
         let most = settings.backoffMaxMilliseconds(after: failures)
         guard let lastResponseMilliseconds else { return most }

@@ -7,20 +7,22 @@
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
 struct CongestionProbe: Sendable {
-    /// The measurements at one pace.
+    /// The entries delivered and the sends made and failed since the time `from`, at either the full or the reduced
+    /// pace.
     private struct Count: Sendable {
         var from: Int64
         var entries = 0
         var sends = 0
         var failures = 0
-        /// The number of runs of consecutive failures.
+        /// The number of separate series of consecutive failures.
         var spells = 0
     }
 
-    /// Whether the previous pace is restored after a failure.
+    /// Whether a successful send restores the batch size and rate from before a failure; false keeps them reduced.
     private(set) var isPaceKept = true
     private var count: Count?
-    /// The throughput and duration of the first phase; nil until the second phase begins.
+    /// The throughput (entries per millisecond) and the duration of the measurement at the first of the two paces; nil
+    /// until the measurement at the second begins.
     private var first: (speed: Double, milliseconds: Int64)?
     private var restsUntil = Int64.min
 
@@ -32,7 +34,8 @@ struct CongestionProbe: Sendable {
     /// Records a full batch that was delivered after `failures` consecutive failures; may change ``isPaceKept``.
     mutating func delivered(_ entries: Int, after failures: UInt32, at now: Int64) {
         guard now >= restsUntil else { return }
-        // Start measuring only after a failure, because many regions absorb an initial burst.
+        // Start measuring only after a failure: many regions absorb an initial burst, which would overstate their
+        // throughput.
         guard var count else {
             if failures > 0 { count = Count(from: now) }
             return

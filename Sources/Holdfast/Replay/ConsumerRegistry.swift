@@ -30,7 +30,7 @@ package final class ConsumerRegistry: Sendable {
     /// The status of the replay that sends to a region; nil if none does.
     func status(of region: RegionID) -> ReplayStatus? { statuses.withLock { $0[region] }?.withLock { $0 } }
 
-    /// Registers the status of a replay; nil unregisters it.
+    /// Registers the status of the replay to a region, so that health reports can read it; nil unregisters it.
     func show(_ status: Lock<ReplayStatus>?, of region: RegionID) { statuses.withLock { $0[region] = status } }
 
     /// Whether a client is draining the queue, in which case no replay may send from it.
@@ -68,7 +68,7 @@ package enum FailoverReason: String, CaseIterable, Sendable {
     case switchover
 }
 
-/// A client's claim on a queue, which lasts until this object is released.
+/// A control-socket client's exclusive right to replay or to drain a queue, which lasts until this object is released.
 final class ConsumerClaim: Sendable {
     private let board: ConsumerRegistry
     private let use: ConsumerRegistry.Use

@@ -28,16 +28,16 @@ final class FlightBudget: Sendable {
     }
 
     static let shared = FlightBudget(size: 64 << 20)
-    /// A region with this much in flight starts no more batches, so that a hung region cannot use up the budget.
+    /// The maximum total size of one region's batches in flight, so that a hung region cannot use up the budget.
     static let regionSizeMax = 12 << 20
-    /// Each batch in flight needs a connection, so this minimum bounds their number too.
+    /// The smallest reservation; it also bounds the number of batches in flight, each of which needs a connection.
     private static let reservationMin = 256 << 10
 
     private let free: Lock<Int>
 
     init(size: Int) { free = Lock(size) }
 
-    /// Reserves `size`; nil if that much is not free.
+    /// Reserves `size` of the memory budget for a batch; nil if that much is not free.
     func reserve(_ size: Int) -> Reservation? {
         let size = max(size, Self.reservationMin)
         let isFree = free.withLock { free in

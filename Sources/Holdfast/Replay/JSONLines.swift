@@ -32,7 +32,7 @@ extension [QueueEntry] {
         self = []
         let body = Swift.Array(lines)
         var splitter = ObjectSplitter(lengthMax: Swift.max(1, body.count))
-        // An empty piece marks the end.
+        // Feed the splitter the body, and then an empty array, which signals the end of the input.
         for piece in [body, []] {
             do throws(ForeignInput) {
                 try splitter.take(piece)

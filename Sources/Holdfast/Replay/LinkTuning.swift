@@ -8,25 +8,26 @@ internal import ReplayFormat
 ///
 /// This value reads no clock: the caller passes the time, in milliseconds from any starting point.
 struct LinkTuning: Sendable {
-    /// A batch that was sent.
+    /// The size and the options of a batch that was sent, kept so that its outcome can be attributed to them.
     struct Sent: Sendable {
         var entries: Int
-        /// See ``LinkTuning/size(entries:bytes:)``.
+        /// The batch's payload bytes plus the overhead of its entries; see ``LinkTuning/size(entries:bytes:)``.
         var size: Int
         var isGrown: Bool
         var options: SendOptions
 
-        /// Whether the batch uses no optimisation, so that any receiver must be able to accept it.
+        /// Whether the batch is not enlarged, compressed or pipelined, so that any receiver must be able to accept it.
         var isPlain: Bool { !isGrown && !options.isCompressed && options.after == nil }
     }
 
-    /// The state of the binary search for the receiver's body limit.
+    /// The bounds of a binary search for the largest request body that the receiver accepts, and when they expire.
     private struct Ceiling: Sendable {
         var accepted: Int
         var refused: Int
         var expiry: Int64
 
-        /// The size to try next; the search stops once the bounds are within an eighth of each other.
+        /// The batch size to try next: the midpoint, or the accepted size once the bounds are within an eighth of each
+        /// other.
         var size: Int { refused - accepted > refused / 8 ? (accepted + refused) / 2 : accepted }
     }
 
@@ -39,7 +40,7 @@ struct LinkTuning: Sendable {
     private var ceiling: Ceiling?
     private var compression = Cooldown()
     private var pipelining = Cooldown()
-    /// The number of pipelined batches that were applied since one was declined.
+    /// The number of pipelined batches that the receiver has applied since it last declined one as out of order.
     private var pipelinedInRow = 0
     private var stream = (name: "", through: UInt64.max)
 
@@ -51,18 +52,21 @@ struct LinkTuning: Sendable {
     /// How long a discovered body limit is remembered; it expires because an operator may raise it.
     private static let ceilingMilliseconds: Int64 = 600_000
 
-    /// A measure of a batch that is proportional to the length of its uncompressed body.
+    /// The size of a batch: its payload bytes plus a fixed overhead for each entry.
+    ///
+    /// It is roughly proportional to the length of the uncompressed request body.
     static func size(entries: Int, bytes: Int) -> Int { bytes + entries * entryOverhead }
 
-    /// The interval between partial batches, which spreads the window evenly over one round trip.
+    /// The minimum wait before the next batch after one that reached the end of the queue, in milliseconds.
     ///
-    /// The lower bound keeps a very fast receiver from running one transaction per write.
+    /// It spreads the batches in flight evenly over one round trip. The lower bound of 5 ms keeps a very fast receiver
+    /// from running one transaction per write.
     var spacingMilliseconds: Int64 { max(5, responseMilliseconds / Int64(window)) }
 
-    /// The largest size that the receiver's body limit allows; nil if none is known.
+    /// The largest batch size to send, given the receiver's limit on request bodies; nil if no limit is known.
     func sizeMax(at now: Int64) -> Int? { ceiling.flatMap { now < $0.expiry ? $0.size : nil } }
 
-    /// Chooses the options of a batch.
+    /// Chooses the stream and the compression of a batch that is about to be sent.
     ///
     /// `after`: The last position of the preceding batch, if that is in flight.
     /// `isPlain`: Whether the batch must not be compressed.
@@ -98,7 +102,8 @@ struct LinkTuning: Sendable {
         if sent.options.after != nil { pipelinedInRow += 1 }
         if pipelinedInRow >= 4 * Self.windowMax { pipelining.reset() }
         let timely = min(BatchGrowth.timelyMilliseconds, Int64(timeout) / 4)
-        // A pipelined batch also waits for its predecessors, so a late response reduces the window first.
+        // The response time of a pipelined batch includes the wait for its predecessors. So if it is late, leave the
+        // batch size alone, and reduce only the number of batches in flight.
         if milliseconds <= timely || sent.options.after == nil {
             growth.succeeded(sent.entries, after: milliseconds, timely: timely, at: now)
         }
@@ -122,7 +127,8 @@ struct LinkTuning: Sendable {
                 pipelining.begin(afterFailureOf: milliseconds, at: now)
             }
         case .refused:
-            // The entry is at fault, so the larger batches that held it say nothing about the receiver's limit.
+            // If a single entry was rejected, that entry is at fault. Forget the body limit that was inferred from the
+            // larger batches that contained it.
             if sent.entries == 1 { ceiling = nil }
             if sent.options.isCompressed { compression.begin(afterFailureOf: milliseconds, at: now) }
             if sent.isGrown { growth.failed(sent.entries, after: milliseconds, at: now) }
@@ -134,7 +140,8 @@ struct LinkTuning: Sendable {
 }
 
 extension QueueEntries {
-    /// The first entries whose ``LinkTuning/size(entries:bytes:)`` is at most `size`, but at least one.
+    /// The longest prefix of the entries whose ``LinkTuning/size(entries:bytes:)`` is at most `size`, but at least one
+    /// entry.
     func prefix(size: Int) -> QueueEntries {
         var (fitting, excess) = (Swift.min(1, count), count + 1)
         while excess - fitting > 1 {

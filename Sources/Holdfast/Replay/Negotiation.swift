@@ -24,7 +24,7 @@ package enum DeliveryHeader {
 /// The features that a receiver has announced; by default, none.
 package struct ReceiverFeatures: Sendable, Equatable {
     package var acceptsZstd = false
-    /// The maximum number of batches in flight.
+    /// The maximum number of batches that the receiver allows the sender to have in flight.
     package var window = 1
 
     package init() {}
@@ -40,7 +40,7 @@ package struct ReceiverFeatures: Sendable, Equatable {
     }
 }
 
-/// How one batch is sent.
+/// The options with which one batch is sent: its stream, its predecessor in the pipeline, and its compression.
 package struct SendOptions: Sendable, Equatable {
     /// The ID of a stream: a series of batches whose positions only increase.
     package var stream: String

@@ -4,7 +4,8 @@ internal import ReplayFormat
 internal import ReplayStore
 
 extension RegionReplay {
-    /// Parks entries at the head of the queue as dead letters; returns how many of them were still there.
+    /// Moves entries from the head of the queue to the dead letters; returns the number moved, which omits any that had
+    /// already left the queue.
     @discardableResult
     func park(
         _ entries: QueueEntries,
@@ -27,9 +28,11 @@ extension RegionReplay {
         return parked
     }
 
-    /// Under `parkKey`, parks the entries at the head whose key has a dead letter; false if there are none.
+    /// Under the policy `parkKey`, makes dead letters of the entries at the head of the queue whose key already has
+    /// one.
     ///
-    /// In that case it truncates `head` before the first entry with such a key, so that this entry is not sent.
+    /// It returns false if the first entry has no such key. It then truncates `head` before the first entry that has
+    /// one, so that this entry is not sent.
     func parkFollowers(
         _ head: inout ReplayStore.Head,
         _ settings: ReplaySettings,
@@ -59,7 +62,8 @@ extension RegionReplay {
         let followers = all.entries.prefix { keys.contains($0.write.key) }
         let reason = "an earlier write of the key was parked"
         let parked = try await park(followers, all.queue, .key, 0, reason)
-        // Their keys are already cached, so update the cached counter to avoid a reload.
+        // The keys of the new dead letters are already in the cache, so advance its copy of the dead-letter counter,
+        // which avoids a reload.
         progress.parked?.counters[0] &+= parked
         if progress.refusals?.through == first.position - 1 { progress.refusals?.through += parked }
         return true

@@ -17,21 +17,21 @@ extension RegionReplay {
         let started: Int64
         /// Whether the batch reached the end of the queue when it was read.
         let isLast: Bool
-        /// Holds a part of the budget for as long as the batch is in memory.
+        /// The batch's share of the process-wide memory budget, which is held for as long as the batch is in memory.
         let reservation: FlightBudget.Reservation?
         let result = SendResult()
 
-        /// Nil until the send has ended.
+        /// Whether the send has succeeded; nil while it is still running.
         var isDelivered: Bool? { result.attempt.withLock { $0?.outcome.isDelivered } }
     }
 
     private final class SendResult: Sendable {
-        /// Nil until the send has ended.
+        /// The outcome and the duration of the send; nil while it is still running.
         let attempt = Lock<Attempt?>(nil)
         let features = Lock(ReceiverFeatures())
     }
 
-    /// Entries that were read for a batch.
+    /// The entries that were read from the queue for the next batch, and the memory reserved for them.
     struct Reading {
         var head: ReplayStore.Head
         var reservation: FlightBudget.Reservation?
@@ -42,7 +42,7 @@ extension RegionReplay {
     /// What the pipeline does next.
     private enum Next {
         case send(Reading)
-        /// Check again after this time, when the queue changes, or when a send ends.
+        /// Decide again whether to send after this time, or earlier if the queue changes or a send ends.
         case wait(milliseconds: Int64)
         /// Start no further batch before those in flight have ended.
         case drain
@@ -57,7 +57,8 @@ extension RegionReplay {
     /// How late `holdfast replay` may notice a pause or new settings while batches are in flight.
     private static let snapshotReuseMilliseconds: Int64 = 100
 
-    /// Reads a batch within the allowance, the receiver's body limit and the budget.
+    /// Reads the next batch, within the limits of congestion control, of the receiver's body size and of the memory
+    /// budget.
     ///
     /// `position`: The start of a pipelined batch; nil for the head of the queue. For a pipelined batch, the result is
     /// nil if the budget is exhausted.
@@ -79,13 +80,14 @@ extension RegionReplay {
             if reservation != nil { (entries, bytes) = wanted } else if position != nil { return nil }
         }
         var head = try await queues.readHead(region, from: position, entriesMax: entries, bytesMax: bytes)
-        // An entry above the limit exceeds the reservation, so it waits until it is the head of the queue.
+        // A single entry that is larger than `bytes` exceeds the memory reservation. Do not pipeline it; it is sent
+        // once it is at the head of the queue.
         if position != nil, head.entries.count == 1, head.entries.rawBytes > bytes { return nil }
         if let sizeMax { head.entries = head.entries.prefix(size: sizeMax) }
         return Reading(head: head, reservation: reservation, end: snapshot.row.nextPosition)
     }
 
-    /// The size to which batches have grown; nil if they stay within the settings.
+    /// The number of entries to which batches have grown; nil if they must stay within the batch size in the settings.
     func grownEntries(_ snapshot: Snapshot, _ progress: Progress) -> Int? {
         // The stored settings do not record whether the user set the batch size. So the default value allows growth,
         // and any other value is a fixed limit.
@@ -99,7 +101,7 @@ extension RegionReplay {
         snapshot.wal == nil ? target as? any NegotiatingTarget : nil
     }
 
-    /// Whether the binary search for a rejected entry is in progress.
+    /// Whether the replay is bisecting a rejected batch in order to find the entry that the region rejects.
     func isSearching(_ snapshot: Snapshot, _ progress: Progress) -> Bool {
         snapshot.settings.attemptsMax != nil && snapshot.row.headPosition <= progress.suspectThrough
     }
@@ -147,7 +149,8 @@ extension RegionReplay {
                         unmeasured.entries += try await acknowledgeDelivered(&flights, snapshot, &progress)
                         acknowledgedAt = elapsed
                     }
-                    // Responses come in bursts, so a single batch says little about the throughput.
+                    // Responses come in bursts, so measure the throughput over a polling interval instead of for each
+                    // batch.
                     if unmeasured.entries > 0,
                         flights.isEmpty || elapsed - unmeasured.since >= Self.pollIntervalMilliseconds
                     {
@@ -168,14 +171,16 @@ extension RegionReplay {
         }
         if let failure { throw failure }
         guard let failed = flights.first, let attempt = failed.result.attempt.withLock({ $0 }) else { return }
-        // Release the later batches now, because the store may delay the next step.
+        // Release the later batches and their memory reservations now, because handling the failure may wait for the
+        // store.
         flights = []
         progress.tuning.failed(failed.sent, attempt.outcome, after: attempt.milliseconds, at: elapsed)
         progress.attemptsAt = failed.batch.first
         guard case .refused(let reason) = attempt.outcome, !failed.sent.isPlain else {
             return try await conclude(attempt, failed.batch, snapshot, &progress)
         }
-        // The receiver may have refused the size or the encoding. If an entry is at fault, a plain batch will show it.
+        // The receiver may have refused the batch's size or encoding, so do not blame an entry yet. If one is at fault,
+        // the receiver will also refuse a batch that is not enlarged, compressed or pipelined.
         progress.attempts += 1
         progress.pace.refused()
         wait(&progress, atMost: 0, after: reason)
@@ -224,7 +229,8 @@ extension RegionReplay {
         return .sendEnded
     }
 
-    /// Acknowledges the delivered batches at the front with one command, removes them, and returns their entry count.
+    /// Acknowledges the leading delivered batches of `flights` with one command, removes them from the list, and
+    /// returns the number of their entries.
     private func acknowledgeDelivered(_ flights: inout [Flight], _ snapshot: Snapshot, _ progress: inout Progress)
         async throws(HoldfastError) -> Int
     {
@@ -246,9 +252,10 @@ extension RegionReplay {
         return done.reduce(0) { $0 + $1.sent.entries }
     }
 
-    /// Decides whether a batch follows those in flight, and reads it.
+    /// Decides whether to send another batch behind those in flight, and if so, reads it from the queue.
     ///
-    /// Anything unusual, such as a pause or a store error, drains the pipeline and is left to the main loop.
+    /// After anything unusual, such as a pause or a store error, it starts no more batches, and leaves the condition to
+    /// the replay's main loop.
     ///
     /// `recent`: The last snapshot of the queue, and when it was read.
     private func plan(

@@ -4,12 +4,13 @@ internal import ReplayFormat
 internal import ReplayStore
 
 extension RegionReplay {
-    /// A run of entries that the region rejected, with no delivery between them.
+    /// A series of entries that the region rejected and that became dead letters, with no delivery between them.
     struct Refusals: Sendable {
         var count: UInt64
-        /// The last position that was parked in this run.
+        /// The position of the last entry in this series.
         var through: UInt64
-        /// The total of retried and dropped dead letters at the time; if it changes, the run is counted again.
+        /// How many of the queue's dead letters had been retried or dropped when `count` was computed; if that number
+        /// changes, `count` is recomputed from the store.
         var settled: UInt64
     }
 
@@ -32,13 +33,14 @@ extension RegionReplay {
         if batch.first > progress.suspectThrough { progress.acceptsOthers = false }
         progress.suspectThrough = batch.through
         guard batch.entries.count == 1 else {
-            // The search needs no backoff and does not reduce the pace. Attempts count only once the entry is isolated.
+            // Bisect the batch without a backoff, and without reducing the rate. Rejections count towards the attempt
+            // limit only once the batch is a single entry.
             progress.pace.refused()
             return wait(&progress, atMost: 0, after: reason)
         }
         if progress.acceptsOthers {
-            // The region accepts other entries, so this one is at fault. A long backoff would only delay those behind
-            // it.
+            // The region accepts other entries, so this entry is at fault. Retry soon: a long backoff would only delay
+            // the entries behind it.
             progress.pace.refused()
             wait(&progress, atMost: progress.pace.quickBackoffMilliseconds(after: 1), after: reason)
         } else {
@@ -54,7 +56,8 @@ extension RegionReplay {
             let why = "position \(batch.first) was refused \(attempts) times: \(reason)"
             try await queues.execute(.pause(region, reason: why, until: nil))
         case .park, .parkKey:
-            // Pause before parking, so that the replay is paused even after a crash between the two steps.
+            // Pause the replay, if that is due, before parking the entry, so that a crash between the two steps cannot
+            // skip the pause.
             let settled = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
             try await pauseIfAllAreRejected(batch, settled, reason, &progress)
             try await park(batch.entries, batch.queue, .attempts, attempts, reason)
@@ -74,7 +77,8 @@ extension RegionReplay {
 
     /// Pauses the replay if the region seems to refuse every entry, including the batch that is about to be parked.
     ///
-    /// The length of the run is derived from the dead letters just before the head, so that it survives a restart.
+    /// The number of consecutive rejections is derived from the dead letters just before the head of the queue, so that
+    /// it survives a restart.
     private func pauseIfAllAreRejected(
         _ batch: ReplayBatch,
         _ settled: UInt64,
@@ -106,7 +110,8 @@ extension RegionReplay {
         try await queues.execute(.pause(region, reason: why, until: nil))
     }
 
-    /// The number of refused dead letters directly before a position, with no delivered entry between them.
+    /// The number of entries directly before `position` that were rejected and became dead letters, with no delivered
+    /// entry between them.
     private func refusedInRow(before position: UInt64) async throws(HoldfastError) -> UInt64 {
         let region = region
         return try await queues.read { (view) throws(HoldfastError) in

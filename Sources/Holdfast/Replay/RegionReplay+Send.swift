@@ -6,7 +6,7 @@ internal import ReplayStore
 internal import Synchronization
 
 extension RegionReplay {
-    /// One send of a batch.
+    /// The outcome of one send of a batch, with its start time and its duration in milliseconds.
     struct Attempt: Sendable {
         var outcome: ReplaySend.Outcome
         var started: Int64
@@ -68,7 +68,7 @@ extension RegionReplay {
         }
     }
 
-    /// Records the start of a send, and returns the current time.
+    /// Charges a batch that is about to be sent to the rate limits and the metrics, and returns the current time.
     func begin(_ batch: ReplayBatch, _ progress: inout Progress) -> Int64 {
         let count = batch.entries.count
         let repeated =
@@ -131,8 +131,8 @@ extension RegionReplay {
 
     /// Adds delivered entries to the moving average of the throughput.
     ///
-    /// If the queue was not empty, the time counts from the end of the previous batch. It includes the delay by the
-    /// rate limits.
+    /// The elapsed time counts from the end of the previous batch, unless the queue has been empty or paused since. It
+    /// includes the wait that the rate limits impose after this batch.
     func noteSpeed(of entries: Int, sentAt started: Int64, _ progress: inout Progress) {
         let end = elapsed + progress.pace.allowance(at: elapsed).waitMilliseconds
         let milliseconds = end - min(progress.busySince ?? started, started)
@@ -154,15 +154,17 @@ extension RegionReplay {
             progress.pace.failed(at: elapsed, isOverloaded: isOverloaded)
         }
         var most = progress.pace.backoffMaxMilliseconds
-        // Cap the backoff after a fast failure. Such an attempt puts no load on the region, and is often the only way
-        // to find out that it has recovered.
+        // Cap the backoff if the send failed before its timeout and the region reported no overload. Such an attempt
+        // puts no load on the region, and is often the only way to find out that it has recovered.
         if !isLate, !isOverloaded {
             most = min(most, Self.attemptEveryMilliseconds, max(1, queues.suspectAfterMilliseconds / 4))
         }
         wait(&progress, atMost: most, after: unavailable.description, unavailable)
-        // An overloaded region sends heartbeats during a send too, so only later ones may end the backoff.
+        // An overloaded region keeps sending heartbeats. Mark those that arrived during the send as seen, so that only
+        // a later one can end the backoff.
         if !unavailable.isUnreachable { progress.heartbeats = queues.heartbeats.version(of: region) }
-        // Trigger the probe last, so that its response counts as a new heartbeat.
+        // Schedule the next liveness probe only now, so that its response counts as a new heartbeat and can end the
+        // backoff.
         probes?.failed()
     }
 

@@ -9,7 +9,8 @@ internal import ReplayStore
 extension RegionReplay {
     /// The interval between two probes of a database, which bounds how long a restored one goes unnoticed.
     private static let probeMilliseconds: Int64 = 1000
-    /// The interval between claim attempts; it is short because all writes are blocked during a reset.
+    /// The interval between attempts to switch a region's database to the new log during a reset; it is short because
+    /// all writes are blocked until the reset ends.
     private static let claimMilliseconds: Int64 = 200
     private static let responseMilliseconds: Int64 = 5000
 
@@ -33,7 +34,7 @@ extension RegionReplay {
         noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
     }
 
-    /// Checks that the database of an idle region is at the head of the log, at most once per second (R6).
+    /// Checks, at most once per second, that the database of an idle region has applied the whole log (rule R6).
     func probe(_ wal: WALState, at head: WALPosition, _ snapshot: Snapshot, _ progress: inout Progress)
         async throws(HoldfastError)
     {
@@ -45,7 +46,10 @@ extension RegionReplay {
         try await report(response, through: nil, wal, snapshot, &progress)
     }
 
-    /// Takes one step of a reset: reads the database's cursor, claims the database, and reports the result (R9).
+    /// Takes one step of a reset of the write-ahead log for this region (rule R9).
+    ///
+    /// It reads which log the region's database follows, switches the database to the new log ID, and reports the
+    /// result to the store.
     func claimDatabase(for wal: WALState, _ snapshot: Snapshot) async throws(HoldfastError) {
         guard !wal.isStale else {
             log(.notice, "The store was restored, so its write-ahead log is reset", [:])
@@ -57,7 +61,8 @@ extension RegionReplay {
             let claim = WALDelivery.Content.claim(replacing: read.log, deployment: wal.deployment)
             cursor = try await exchange(WALDelivery(to: region, log: wal.id, claim))?.cursor
         }
-        // Report an unchanged cursor only if that may complete the reset, because an awaited region was removed.
+        // Report the database's cursor if it has changed. Report an unchanged one only if that may complete the reset,
+        // which happens when a region that the reset was waiting for has been removed.
         let regions = queues.regions
         let isComplete =
             wal.deployment == 0 && regions.allSatisfy { wal.cursors[$0] != nil || wal.skipped.contains($0) }
@@ -72,7 +77,8 @@ extension RegionReplay {
         return target
     }
 
-    /// Sends a message without entries; returns nil if the database has not responded.
+    /// Sends the region's database a read, a claim or a probe, and returns its response; nil if the exchange has
+    /// failed.
     private func exchange(_ delivery: WALDelivery) async throws(HoldfastError) -> WALResponse? {
         let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
         let outcome = await send.run(timeout: Self.responseMilliseconds, probes?.nextReturn()) {
@@ -91,7 +97,8 @@ extension RegionReplay {
         return nil
     }
 
-    /// Passes a response to the store, unless it would change nothing: on replicas, each command is a Raft entry.
+    /// Reports a database's response to the store, unless it would change nothing, because on replicas each command
+    /// costs a Raft entry.
     private func report(
         _ response: WALResponse,
         through: FailoverCommand.QueuePlace?,
@@ -105,7 +112,8 @@ extension RegionReplay {
             response.fits
             ? through != nil || isMarked
             : !isMarked || response.cursor != wal.cursors[region] || snapshot.isPrimary
-        // The head may have advanced since this task read it, so only the store can decide whether it was rolled back.
+        // A database that is ahead of the log's head suggests that the store was rolled back. But the head may have
+        // advanced since this task read it, so report the response and let the store decide.
         let isAhead = response.cursor.log == wal.id && response.cursor.position.index > wal.head?.index ?? 0
         if !response.fits {
             var seen = wal

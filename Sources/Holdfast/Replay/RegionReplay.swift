@@ -12,7 +12,7 @@ final class RegionReplay: Sendable {
     let send: ReplaySend
     /// The liveness probes of the region; nil if the sink is a closure.
     let probes: ReplayProbes?
-    /// Negotiates with the receiver, and exchanges the messages of a write-ahead log; nil if the sink is a closure.
+    /// The transport to the region, for feature negotiation and write-ahead replication; nil if the sink is a closure.
     let target: (any ReplayTarget)?
     /// Limits the log messages about failed checks of the region's database.
     let unverified = LogThrottle()
@@ -50,34 +50,37 @@ final class RegionReplay: Sendable {
     struct Progress {
         var pace: CongestionControl
         var tuning = LinkTuning()
-        /// The number of failed sends of the entries at the head, including those that do not count towards a limit.
+        /// How often sending the entries at the head of the queue has failed, including failures that do not count
+        /// towards `attemptsMax`.
         var attempts: UInt32 = 0
         /// The head position to which ``attempts`` refers.
         var attemptsAt: UInt64 = 0
-        /// The upper bound of the binary search: the region rejects an entry at or before this position.
+        /// The last position of the rejected batch that is being bisected; the entry at fault is at or before it.
         var suspectThrough: UInt64 = 0
-        /// Whether the region has accepted other entries of the same batch since, so that the entry is at fault.
+        /// Whether the region has accepted other entries of the rejected batch, which shows that an entry is at fault
+        /// and not the region.
         var acceptsOthers = false
-        /// The highest position that was ever sent.
+        /// The highest position that this replay has sent; sending an entry up to it again counts as a redelivery.
         var sentThrough: UInt64 = 0
         /// The keys of the dead letters, which the policy `parkKey` needs; nil until they are read.
         ///
         /// They are read again when the queue's counters differ from `counters`.
         var parked: (counters: [UInt64], keys: Set<[UInt8]>)?
-        /// The run of rejections up to the last parked entry; nil if it must be read from the store.
+        /// The cached series of consecutive rejected entries, up to the last dead letter; nil if it must be read from
+        /// the store.
         var refusals: Refusals?
         /// The backoff after a failed send.
         var wait = ReplayWait()
-        /// The number of heartbeats seen so far; a newer one can end the backoff.
+        /// The region's heartbeat count when the replay last read it; a higher count can end the backoff.
         var heartbeats: UInt64 = 0
-        /// The number of the queue that this state belongs to.
+        /// The number of the queue that this state belongs to; the state is reset if the region gets a new queue.
         var queue: UInt32?
         /// Whether the region has left the deployment.
         var isAway = false
         /// The last failure that was logged: its count of consecutive failures, and the time.
         var logged: (failures: UInt32, at: Int64) = (0, 0)
-        /// The end of the previous batch, including the delay by the rate limits; nil if the queue was empty or paused
-        /// since.
+        /// When the previous batch ended, including the wait that the rate limits impose after it; nil if the queue has
+        /// been empty or paused since.
         var busySince: Int64?
         /// When the region's database was last compared with the write-ahead log.
         var probedAt: Int64?
@@ -121,7 +124,7 @@ final class RegionReplay: Sendable {
         defer { withExtendedLifetime(claim) {} }
         queues.board.show(status, of: region)
         defer { queues.board.show(nil, of: region) }
-        // This task is cancelled when the function returns.
+        // Run the liveness probes in a child task, which is cancelled when this function returns.
         async let _: Void? = probes?.run()
         var progress = Progress(pace: CongestionControl(.standard))
         while !isEnding {
@@ -156,7 +159,7 @@ final class RegionReplay: Sendable {
             status.storeFailures += 1
             return status.storeFailures
         }
-        // Log only the failures 1, 2, 4, 8 and so on.
+        // Log only the 1st, 2nd, 4th, 8th and so on of consecutive store errors.
         if troubles.nonzeroBitCount == 1 {
             log(
                 .error,
@@ -175,7 +178,8 @@ final class RegionReplay: Sendable {
     /// Runs one iteration: takes a snapshot of the queue, and then waits or sends.
     private func step(_ progress: inout Progress, _ claim: UInt64) async throws(HoldfastError) {
         let snapshot = try await snapshot()
-        // Check again, because a shutdown wakes only tasks that are already waiting.
+        // A shutdown may have begun during the read. It wakes only tasks that are already waiting, so check for it
+        // before waiting.
         guard !isEnding else { return }
         // The queue has been replaced by a new one, to which the old state does not apply.
         if let queue = progress.queue, queue != snapshot.row.number {
@@ -183,17 +187,19 @@ final class RegionReplay: Sendable {
         }
         progress.queue = snapshot.row.number
         progress.isAway = false
-        // The end of a pause and new settings take effect at once.
+        // Cancel the backoff on a pause or on new settings, so that the resume or the settings take effect at once.
         if snapshot.row.isPaused || snapshot.settings != progress.pace.settings { progress.wait.skip() }
         progress.pace.set(snapshot.settings)
         publish(progress, snapshot)
         if snapshot.row.isPaused || snapshot.row.entries == 0 {
-            // There is nothing to send, and reading the store has worked.
+            // There is nothing to send, so exclude the idle time from the throughput. The read has succeeded, so clear
+            // any earlier store error.
             progress.busySince = nil
             clearStoreError()
         }
         if let wal = snapshot.wal {
-            // A reset stops all writes, so it does not wait for the end of a pause.
+            // A log without a head is being reset. That blocks all writes, so take part in it even if the replay is
+            // paused.
             guard let head = wal.head else { return try await claimDatabase(for: wal, snapshot) }
             if snapshot.row.entries == 0, !snapshot.row.isPaused {
                 return try await probe(wal, at: head, snapshot, &progress)
@@ -212,7 +218,8 @@ final class RegionReplay: Sendable {
             progress.attemptsAt = snapshot.row.headPosition
             progress.attempts = snapshot.row.attempts
         }
-        // One entry is enough to find out whether a diverged database has been replaced.
+        // The region's database has diverged from the log. One entry is enough to find out whether it has been
+        // replaced.
         if snapshot.wal != nil, snapshot.row.needsResync { allowance.entries = 1 }
         if isSearching(snapshot, progress) {
             // Binary search for the rejected entry: send the first half of the candidates.
@@ -223,7 +230,8 @@ final class RegionReplay: Sendable {
             try await !parkFollowers(&reading.head, snapshot.settings, &progress)
         else { return }
         if isSearching(snapshot, progress), snapshot.row.hasGaps {
-            // With gaps, the position range overestimates the number of candidates, so bisect the range itself.
+            // Some positions in the queue have no entry, so their range overestimates the number of candidates. Send
+            // only the entries in the first half of the range.
             let (first, through) = (reading.head.entries.firstPosition, progress.suspectThrough)
             let last = first + (through - min(through, first)) / 2
             reading.head.entries = reading.head.entries.prefix { $0.position <= last }
@@ -289,7 +297,9 @@ final class RegionReplay: Sendable {
         return progress.wait.end > elapsed
     }
 
-    /// Sleeps for at most one polling interval, without using the store; with `known`, a newer heartbeat ends it early.
+    /// Sleeps for at most one polling interval, without using the store.
+    ///
+    /// If `known` is given, a heartbeat that raises the region's heartbeat count above it ends the sleep early.
     private func sleep(_ milliseconds: Int64, afterHeartbeat known: UInt64? = nil) async {
         await queues.withStoreReleased(.wait(milliseconds: milliseconds)) {
             guard let known else { return await doze(milliseconds) }

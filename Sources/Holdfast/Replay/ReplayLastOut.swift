@@ -5,7 +5,7 @@ internal import Platform
 /// swift-service-lifecycle stops services one after the other. If the controller stops first, a ``ReplayService`` still
 /// needs the open store to acknowledge the batch in flight.
 struct ShutdownRefCount: Sendable {
-    /// `isLeft`: Whether the controller has stopped and left its store open.
+    /// The number of running replay services, and whether the controller has stopped and left its store open for them.
     private let users = Lock((services: 0, isLeft: false))
 
     /// Registers a replay service that uses the controller.
@@ -21,7 +21,7 @@ struct ShutdownRefCount: Sendable {
         }
     }
 
-    /// Leaves the store open for the services that still send from it; false if there is none.
+    /// Hands the closing of the store over to the replay services that are still running; false if there are none.
     func leaveOpen() -> Bool {
         users.withLock { users in
             users.isLeft = users.services > 0

@@ -9,7 +9,7 @@ final class ReplayProbes: Sendable {
     private struct State: Sendable {
         /// When the region last responded to a probe or received a batch; nil before the first time.
         var heardAt: Int64?
-        /// Whether a probe or a send has failed since.
+        /// Whether a probe or a send has failed since the region last responded.
         var hasFailed = false
     }
 
@@ -17,12 +17,15 @@ final class ReplayProbes: Sendable {
     private let region: RegionID
     private let probe: @Sendable () async throws -> Void
     private let state = Lock(State())
-    /// Wakes the sends that wait for the region's return.
+    /// Signalled when the region responds after an outage, which cancels the sends that began during the outage.
     private let returns = QueueSignal()
-    /// Wakes ``run()`` after a failure.
+    /// Wakes ``run()`` after a failed send or probe, so that it switches to the shorter probe interval.
     private let failures = QueueSignal()
 
-    /// The interval after a failure, and the shortest interval for a short `suspectAfterMilliseconds`.
+    /// The interval between probes after a failure.
+    ///
+    /// `shortestMilliseconds` is the lower bound of the normal interval, which is a quarter of
+    /// `suspectAfterMilliseconds`.
     private static let retryMilliseconds: Int64 = 250
     private static let shortestMilliseconds: Int64 = 100
     /// The timeout of a probe.

@@ -36,7 +36,7 @@ package protocol ReplayQueues: Sendable {
 
     /// Reads the first entries of a queue, or those from `position` on.
     ///
-    /// A service of an earlier release refuses a `position`.
+    /// If another process owns the store and runs an earlier release, it refuses a request with a `position`.
     func readHead(
         _ region: RegionID,
         from position: UInt64?,
@@ -47,12 +47,13 @@ package protocol ReplayQueues: Sendable {
     /// Returns once a queue may have changed since `version`.
     func change(of region: RegionID, after version: UInt64) async
 
-    /// Runs a wait or a send, neither of which uses the store.
+    /// Runs `body`, a wait or a send that does not use the store, so that an implementation may release the store
+    /// meanwhile.
     func withStoreReleased<Value: Sendable>(_ part: ReplayPart, _ body: () async -> Value) async -> Value
 
-    /// Changes a queue.
+    /// Executes a command that changes a queue, such as an acknowledgement or a pause.
     ///
-    /// `puts`: The maximum sizes of the large values that the command writes, in bytes.
+    /// `puts`: The maximum size in bytes of each large value that the command writes, for the check of free disk space.
     func execute(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError) -> FailoverOutcome
 
     /// Counts a delivery to a region, or its response to a probe, as its heartbeat.
@@ -108,9 +109,10 @@ extension ReplayQueues {
 
 /// A phase of the replay that does not use the store.
 package enum ReplayPart: Sendable {
-    /// A wait for this time, or until a queue changes.
+    /// The replay waits for up to this many milliseconds, or until a queue changes.
     case wait(milliseconds: Int64)
-    /// A send to a region; if the last one has failed, this one may take until its timeout.
+    /// The replay sends a batch; `hasFailed` says that the previous send failed, so this one may last until its
+    /// timeout.
     case send(hasFailed: Bool)
 }
 
@@ -141,7 +143,8 @@ package struct LocalQueues: StoreQueues {
         _ command: FailoverCommand,
         adding puts: [Int]
     ) async throws(HoldfastError) -> FailoverOutcome {
-        // With write-ahead replication, a database's response can trigger a failover, so name the cause.
+        // With write-ahead replication, a database's response can trigger a failover, which is then logged as decided
+        // by the write-ahead log.
         try await controller.execute(command, adding: puts, by: "the write-ahead log")
     }
 

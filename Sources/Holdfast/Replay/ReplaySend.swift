@@ -15,7 +15,7 @@ struct ReplaySend: Sendable {
         case misdirected(String)
         /// The region may be back, so the send was cancelled in order to retry it.
         case interrupted
-        /// The service is ending, and the batch stays queued.
+        /// The send was cancelled because the service is shutting down; the batch stays queued.
         case givenBack
 
         /// Why the send failed; nil if it succeeded or was cancelled.
@@ -82,7 +82,8 @@ struct ReplaySend: Sendable {
                 case .stopped: isStopped = true
                 case .ended(let error):
                     group.cancelAll()
-                    // An error after this cancellation comes from the shutdown, not from the region.
+                    // If the shutdown or an interruption has cancelled the send, its error comes from that and not from
+                    // the region.
                     if isStopped, error != nil { return .givenBack }
                     if isInterrupted, error != nil { return .interrupted }
                     return outcome(error, isLate ? timeout : nil)

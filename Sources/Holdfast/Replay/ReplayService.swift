@@ -53,16 +53,16 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
 /// The replay to the region is paused, with this error as the reason, until an operator resumes it. All entries stay
 /// queued.
 public struct ReplayMisdirected: Error, Sendable, Hashable, CustomStringConvertible {
-    /// The problem and what to do about it, as text for operators.
+    /// The problem with the region's address or setup, and what to do about it, as text for operators.
     public var description: String
 
-    /// Creates an error.
+    /// Creates an error whose description becomes the reason for the pause of the replay.
     public init(_ description: String) { self.description = description }
 }
 
 /// The status of the replay to one region.
 public struct ReplayStatus: Sendable, Hashable {
-    /// The region.
+    /// The region to which the replay sends.
     public var region: RegionID
     /// The current rate limit in entries per second; nil for no limit.
     public var entriesPerSecondMax: Double?

@@ -10,7 +10,7 @@ internal import ReplayStore
 struct ReplayWait: Sendable {
     /// The earliest time for the next send.
     private(set) var end: Int64 = 0
-    /// Whether the last wait was ended early.
+    /// Whether a heartbeat or an explicit retry has ended the last backoff early.
     private(set) var isShortened = false
     /// The earliest time to which a heartbeat can shorten the wait.
     private var endAfterHeartbeat: Int64 = .max
@@ -22,7 +22,9 @@ struct ReplayWait: Sendable {
     /// The shortest time between two attempts that are due to heartbeats, in milliseconds.
     private static let heartbeatWait: Int64 = 1000
 
-    /// Starts a backoff; `unavailable` is nil after a rejection.
+    /// Starts a backoff of `milliseconds`, or of the delay that the region has requested if that is longer.
+    ///
+    /// `unavailable` is nil if the region rejected the batch, in which case no heartbeat can shorten the backoff.
     mutating func begin(_ milliseconds: Int64, for unavailable: RegionUnavailable?, at now: Int64) {
         let asked = min(max(0, unavailable?.retryAfterMilliseconds ?? 0), Self.askedMax)
         (end, endAfterHeartbeat, isShortened) = (now + max(milliseconds, asked), .max, false)
@@ -39,7 +41,7 @@ struct ReplayWait: Sendable {
         heartbeats += 1
     }
 
-    /// Ends the wait at once.
+    /// Ends the backoff at once, even if the region has requested the delay.
     mutating func skip() { (end, isShortened) = (0, true) }
 
     /// Resets the backoff after a successful send.

@@ -80,7 +80,8 @@ public final class ReplicatedDatabase: Sendable {
             do {
                 return try await controller.lease(request)
             } catch let error as HoldfastError where error.code == .unknownRegion {
-                // A new region can be deployed before the store, so this must not end the service.
+                // A new region can be deployed before the store's configuration lists it. Report that as a transient
+                // error, so that the service keeps retrying instead of ending.
                 throw RegionUnavailable(error.message)
             }
         }
@@ -121,7 +122,7 @@ public final class ReplicatedDatabase: Sendable {
         let write = NewWrite.put(Array(key.utf8), Array(value))
         try RequestTable.check(request)
         try OutstandingWrite.checkSizes(key: write.key, value: write.value)
-        // The upper limit keeps the arithmetic of timers from overflowing.
+        // Cap the timeout at one day, so that computing a deadline from it cannot overflow.
         let (start, timeout) = (System.elapsedMilliseconds, min(max(0, timeoutMilliseconds), 86_400_000))
         return try await service.write(waitMilliseconds: timeout) { _ in
             let left = timeout - (System.elapsedMilliseconds - start)

@@ -5,7 +5,9 @@ internal import ReplayStore
 // The store's side of write-ahead replication. Like every command, these must be deterministic.
 
 extension WALCommand {
-    /// Executes the command; the outcome of an append is the current fence.
+    /// Executes the command in a transaction of the store.
+    ///
+    /// The outcome of an append is the current fence, the counter that invalidates delayed appends.
     func execute(in transaction: inout StoreTransaction, now: Timestamp) throws(HoldfastError) -> FailoverOutcome {
         guard var wal = try transaction.wal() else {
             guard case .start(let nonce) = self else { throw .noWAL }
@@ -36,7 +38,10 @@ extension WALCommand {
 extension StoreTransaction {
     // MARK: Appends
 
-    /// Accepts entries only from the primary, for this log, at its head (R3), and with the current fence (R10).
+    /// Queues the primary's entries for every region, and returns the current fence.
+    ///
+    /// It throws unless the sender is the primary, follows this log, is at the log's head (R3), and has the current
+    /// fence (R10).
     fileprivate mutating func append(
         _ append: WALCommand.Append,
         _ frames: [LogFrame],
@@ -62,7 +67,8 @@ extension StoreTransaction {
 
     // MARK: Responses
 
-    /// Acknowledges a batch, and sets or clears the region's resync flag (R6).
+    /// Handles a database's response: acknowledges the batch if it was applied, and sets the region's resync flag if
+    /// the database differs from the log, or clears it if not (R6).
     fileprivate mutating func record(
         _ report: WALCommand.Report,
         of region: RegionID,
@@ -72,7 +78,8 @@ extension StoreTransaction {
         _ = try queue(region)
         // A response to a send from before a reset says nothing about the current log.
         guard report.log == wal.id, let head = wal.head else { return [] }
-        // A database commits only accepted entries, so one that is ahead proves that the store was rolled back (R9).
+        // A database commits only entries that the store has accepted. So if it is ahead of the log's head, the store
+        // was rolled back, and the log must be reset (R9).
         if report.cursor.log == wal.id, report.cursor.position.index > head.index {
             return try reset(wal, nonce: report.cursor.position.tag, now: now)
         }
@@ -86,7 +93,8 @@ extension StoreTransaction {
         next.cursors[region] = report.fits ? nil : report.cursor
         if next != wal { try store(next) }
         guard !report.fits, region == currentLead.region else { return events }
-        // Replace a diverged primary (R7). If no region can take over yet, the next such report tries again.
+        // The primary's database differs from the log, so fail over (R7). If no region can take over yet, the next such
+        // report tries again.
         let failover = try decide(now: now) { (machine, pending) throws(FailoverError) in
             .events(try machine.replaceDivergedPrimary(pending: pending, now: now))
         }
@@ -95,7 +103,7 @@ extension StoreTransaction {
 
     // MARK: Resets
 
-    /// Requires empty queues, because the first reset would discard any writes that an outbox has queued.
+    /// Throws if any region has queued writes or dead letters, which starting the write-ahead log would discard.
     fileprivate mutating func checkQueuesAreEmpty(now: Timestamp) throws(HoldfastError) {
         let queues = try summaries(now: now).sorted { $0.key < $1.key }
         guard let (region, queue) = queues.first(where: { $0.value.entries > 0 || $0.value.dead > 0 }) else { return }
@@ -132,12 +140,14 @@ extension StoreTransaction {
         }
     }
 
-    /// Stores the progress of a reset, and finishes it once every region that is not skipped has been claimed (R9).
+    /// Stores the progress of a reset, and finishes it once the database of every region that is not skipped follows
+    /// the new log (R9).
     fileprivate mutating func continueReset(_ wal: WALState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
         var wal = wal
         let needed = regions.filter { !wal.skipped.contains($0) }
         if wal.deployment == 0, needed.allSatisfy({ wal.cursors[$0] != nil }) {
-            // If the databases disagree, one of them is foreign, and only an operator can know which.
+            // A new store adopts the deployment ID that the databases have. If they disagree, one of them belongs to
+            // another deployment, and only an operator can know which.
             let deployments = Set(needed.compactMap { wal.cursors[$0]?.deployment }).subtracting([0])
             if deployments.count <= 1 { wal.deployment = deployments.first ?? wal.id }
         }

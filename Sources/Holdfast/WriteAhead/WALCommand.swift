@@ -10,30 +10,33 @@ package enum WALCommand: Sendable, Hashable {
     ///
     /// `nonce`: A random number for the log's ID, chosen by the proposer so that the command is deterministic.
     case start(nonce: UInt64)
-    /// Begins a reset; with `ifLog`, only if the log still has that ID.
+    /// Begins a reset, which gives the log a new ID and empties the queues; with `ifLog`, only if the log still has
+    /// that ID.
     case reset(ifLog: UInt64?, nonce: UInt64)
-    /// Lets the running reset finish without a region.
+    /// Lets the running reset of the log finish without waiting for this region's database.
     case skip(RegionID)
-    /// Queues entries for every region.
+    /// Appends the primary's entries to the log, which queues them for every region.
     case append(Append, [LogFrame])
-    /// Records a database's response to a claim.
+    /// Records, during a reset, which log a region's database follows and how far it has applied it.
     case claimed(RegionID, log: UInt64, DatabaseCursor)
     /// Records a database's response to a probe or a batch.
     case report(RegionID, Report)
 
-    /// The preconditions and the effect of an append.
+    /// The preconditions of an append to the write-ahead log, and the head and fence that result from it.
     package struct Append: Sendable, Hashable {
-        /// The sender.
+        /// The region that sends the entries, which must be the primary.
         package var region: RegionID
         /// The log that the sender's database follows.
         package var log: UInt64
-        /// The position of the sender's database before the entries.
+        /// The log position of the sender's database before these entries, which must be the head of the log.
         package var base: WALPosition
-        /// The position of the last entry; `base` if there is none.
+        /// The log position of the last appended entry, which becomes the new head; `base` if there are no entries.
         package var head: WALPosition
         /// The sender's last known value of the fence, a counter that invalidates delayed appends (R10).
         package var fence: UInt64
-        /// Whether to increment the fence, because the sender is about to report a rejected request.
+        /// Whether to increment the fence, because the sender is about to report a rejected request to a client.
+        ///
+        /// A delayed earlier attempt of that request then cannot reach the log.
         package var raisesFence: Bool
 
         package init(
@@ -51,12 +54,12 @@ package enum WALCommand: Sendable, Hashable {
 
     /// A database's response to a probe or a batch.
     package struct Report: Sendable, Hashable {
-        /// The ID of the log at the time of the send.
+        /// The ID that the log had when the probe or batch was sent.
         package var log: UInt64
         package var cursor: DatabaseCursor
-        /// Whether the database has everything that was sent.
+        /// Whether the database follows this log and has applied everything that was sent.
         package var fits: Bool
-        /// The last entry of the batch; nil for a probe.
+        /// The queue position of the batch's last entry, up to which the queue is acknowledged; nil for a probe.
         package var through: FailoverCommand.QueuePlace?
 
         package init(log: UInt64, cursor: DatabaseCursor, fits: Bool, through: FailoverCommand.QueuePlace?) {

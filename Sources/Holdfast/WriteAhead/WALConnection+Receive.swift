@@ -8,14 +8,15 @@ extension WALConnection {
     /// Handles a message from the store; throws if the database fails, so that the store retries later.
     func receive(_ delivery: WALDelivery) async throws -> WALResponse {
         guard delivery.region == region else { throw HoldfastError.wrongRecipient(delivery.region, actual: region) }
-        // Fast path: probes and the primary's own entries usually change nothing, and need no lock. Reporting a
+        // Fast path: a probe, or entries that this database already has, need no lock on its position row. Reporting a
         // mismatch does need the lock, because another process may be about to commit the missing entries.
         let committed = try await read()
         let (missing, fits) = delivery.compare(with: committed)
         if case .read = delivery.content { return WALResponse(committed, fits: fits) }
         if fits, missing.isEmpty { return WALResponse(committed, fits: true) }
         return try await transaction { transaction in
-            // R9. A claim never touches the database of another deployment, which may be in use there.
+            // A claim switches the database to the new log (R9), but only if it still follows the expected old log. It
+            // never touches the database of another deployment, which may be in use there.
             if case .claim(let old, let deployment) = delivery.content, transaction.cursor.log == old,
                 [0, deployment].contains(transaction.cursor.deployment)
             {

@@ -10,11 +10,15 @@ final class WALConnection: Sendable {
     fileprivate enum Dialect: Sendable { case sqlite, postgres }
 
     private struct State: Sendable {
-        /// Nil until the tables have been checked, and again after an error, which may mean that they are gone.
+        /// Whether the database is SQLite or PostgreSQL.
+        ///
+        /// It is nil until Holdfast's tables have been checked, and again after an error, which may mean that they are
+        /// gone.
         var dialect: Dialect?
         /// Whether a ROLLBACK has failed, so that a transaction may still be open.
         var needsRollback = false
-        /// The cached applied index from the last read or commit, and when it was observed.
+        /// The index of the last log entry that the database has applied, as of the last read or commit, and the time
+        /// of that observation.
         var applied: (index: UInt64, at: Int64)?
     }
 
@@ -28,9 +32,11 @@ final class WALConnection: Sendable {
         RequestTable.schema,
     ]
     private static let cursorColumn = "CAST(deployment AS TEXT) || ' ' || log || ' ' || log_index || ' ' || tag"
-    /// How often a waiting reader polls for the commits of other processes.
+    /// How often ``wait(for:atMost:)`` reads the applied index again, in order to notice the commits of other
+    /// processes.
     private static let pollMilliseconds: Int64 = 20
-    /// How long a reader may use the cached index; it expires because the database may have been restored.
+    /// How long ``wait(for:atMost:)`` may trust the cached applied index; it expires because the database may have been
+    /// restored.
     private static let trustMilliseconds: Int64 = 1000
 
     let region: RegionID
@@ -45,7 +51,7 @@ final class WALConnection: Sendable {
         (self.region, self.query, self.change) = (region, query, change)
     }
 
-    /// Reads the committed cursor without locking it.
+    /// Reads which log the database follows and how far it has applied it, without locking that row.
     func read() async throws -> DatabaseCursor {
         try await turn.with {
             _ = try await prepare()
@@ -55,7 +61,7 @@ final class WALConnection: Sendable {
         }
     }
 
-    /// Runs `body` in a transaction that has locked the cursor (R1); commits unless it throws.
+    /// Runs `body` in a transaction that has locked the database's position row (R1); commits unless `body` throws.
     func transaction<Value>(_ body: (inout WALTransaction) async throws -> Value) async throws -> Value {
         try await turn.with {
             let dialect = try await prepare()
@@ -89,7 +95,8 @@ final class WALConnection: Sendable {
             let version = advanced.version(of: nil)
             let (known, now) = (state.withLock { $0.applied }, System.elapsedMilliseconds)
             var applied = known?.index ?? 0
-            // Readers share the cached index, so that their polling does not compete with the writer.
+            // Concurrent waiters share the cached applied index, so that their polling does not compete with the writer
+            // for the connection.
             let ageMax = applied >= index ? Self.trustMilliseconds : Self.pollMilliseconds
             let left = max(0, milliseconds) - (now - start)
             if known.map({ now - $0.at >= ageMax }) ?? true {
@@ -101,7 +108,7 @@ final class WALConnection: Sendable {
         }
     }
 
-    /// Reads the applied index; returns nil after a timeout or a cancellation.
+    /// Reads the index of the last log entry that the database has applied; nil after a timeout or a cancellation.
     ///
     /// The timeout is needed because the writer holds the connection for as long as it waits for the store.
     private func readIndex(within milliseconds: Int64) async throws -> UInt64? {
@@ -128,13 +135,15 @@ final class WALConnection: Sendable {
     private func prepare() async throws -> Dialect {
         let known = state.withLock { $0 }
         if known.needsRollback {
-            // This fails if the database has rolled back by itself, or the connection is new.
+            // Retry the ROLLBACK that failed earlier. Ignore an error: it is expected if the database has rolled back
+            // by itself, or the connection is new.
             _ = await rollBack()
             state.withLock { $0.needsRollback = false }
         }
         if let dialect = known.dialect { return dialect }
         let dialect: Dialect = try await query("SELECT CAST(1 = 1 AS TEXT)") == ["true"] ? .postgres : .sqlite
-        // Check first, because even CREATE TABLE IF NOT EXISTS needs a privilege that the service may lack.
+        // Create a table only if it is missing, because even CREATE TABLE IF NOT EXISTS needs a privilege that the
+        // service may lack.
         for (table, statement) in zip(["holdfast_position", "holdfast_requests"], Self.schema) {
             if try await !hasTable(table, dialect) { _ = try await query(statement) }
         }
@@ -188,7 +197,7 @@ struct WALTransaction {
 
     fileprivate let connection: WALConnection
     fileprivate let dialect: WALConnection.Dialect
-    /// The cursor that the commit stores.
+    /// The database's log ID and applied position, which the transaction advances and stores when it commits.
     var cursor: DatabaseCursor
 
     /// Finds a table that violates a deferred foreign key; SQLite has no statement that checks only the changed rows.
@@ -200,7 +209,7 @@ struct WALTransaction {
         WHERE EXISTS (SELECT 1 FROM pragma_foreign_key_check(candidate.name)) LIMIT 1
         """
 
-    /// Runs the application's function in a savepoint, and advances the cursor.
+    /// Applies a log entry with the application's function in a savepoint, and on success advances the cursor to it.
     ///
     /// Deferred constraints are checked here, because an entry that the store has accepted must be able to commit. All
     /// regions check them after each entry, so the result does not depend on how entries are grouped into transactions.

@@ -10,15 +10,15 @@ internal import ReplayStore
 /// entry's tag, the tag of its predecessor, and the ID of the request.
 struct WALEntry: Sendable {
     static let clockPrefix = Array("holdfast-wal:".utf8)
-    /// Where the ID of the request begins in the clock.
+    /// The byte offset of the request ID in the write's `clock` field, after the prefix and two 8-byte tags.
     static let requestOffset = clockPrefix.count + 16
 
     let write: OutstandingWrite
     let position: WALPosition
-    /// The position that a database must have before it applies the entry.
+    /// The log position of the preceding entry, at which a database must be in order to apply this one.
     let parent: WALPosition
 
-    /// Creates the entry that follows a database's cursor.
+    /// Creates the log entry that directly follows the position in `cursor`, with a new random tag.
     init(_ new: NewWrite, request: String, origin: RegionID, after cursor: DatabaseCursor) {
         parent = cursor.position
         // The tag must fit into a signed 64-bit column.

@@ -75,7 +75,7 @@ extension HoldfastError {
         )
     }
 
-    /// `count` is the index of the head.
+    /// The error for an append from a database that is not at the head of the log; its `count` is the head's index.
     static func notAtHead(_ append: WALCommand.Append, _ head: WALPosition) -> Self {
         var error = Self(
             code: .replayPending,
@@ -89,7 +89,8 @@ extension HoldfastError {
         return error
     }
 
-    /// `count` is the current fence.
+    /// The error for an append with an outdated fence, the counter that invalidates delayed appends; its `count` is the
+    /// current fence.
     static func staleFence(current: UInt64) -> Self {
         var error = Self(
             code: .staleToken,
@@ -110,7 +111,7 @@ extension HoldfastError {
         )
     }
 
-    /// The value of `field` in ``needsTarget(_:)``.
+    /// The `field` of the error ``needsTarget(_:)``, by which the replay recognises that error as fatal.
     static let walField = "writeAhead"
 
     static func needsTarget(_ region: RegionID) -> Self {

@@ -8,9 +8,9 @@ package import TextFormats
 /// A message from the store to a region's database, of the kind `replicate`.
 struct WALDelivery: Sendable {
     enum Content: Sendable {
-        /// Asks only for the cursor.
+        /// Asks only which log the database follows and how far it has applied it.
         case read
-        /// Claims the database for a new log, with a compare-and-swap of its log ID (R9).
+        /// Switches the database to a new log during a reset, if its log ID is still `replacing` (R9).
         case claim(replacing: UInt64, deployment: UInt64)
         /// Asks whether the database has reached the head of the log (R6).
         case probe(WALPosition)
@@ -107,7 +107,7 @@ extension ControllerLink {
     /// Switches the deployment to write-ahead replication, unless it already uses it.
     func startWAL() async throws { _ = try await ask(ControlMessage("wal-start"), expecting: "events", [JSON].self) }
 
-    /// Appends entries to the write-ahead log, and returns the current fence.
+    /// Appends entries to the write-ahead log, and returns the current fence, which the next append must pass.
     func append(_ append: WALCommand.Append, _ entries: [WALEntry]) async throws -> UInt64 {
         let members: JSONFields = [
             "region": append.region, "log": append.log, "base": append.base, "fence": append.fence,
@@ -119,7 +119,7 @@ extension ControllerLink {
 }
 
 extension ControlTarget {
-    /// Executes the request `wal-append`.
+    /// Executes the request `wal-append`: checks that its entries are consecutive, and appends them to the log.
     func appendToWAL(_ request: ControlMessage) async throws(HoldfastError) -> FailoverOutcome {
         var append = try request.read { (members) throws(JSONError) in
             let base: WALPosition = try members.required("base")

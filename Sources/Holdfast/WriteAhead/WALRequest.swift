@@ -28,7 +28,8 @@ final class WALRequest: Sendable {
         set { state.withLock { $0.abortError = newValue } }
     }
 
-    /// Counts an attempt; false if the caller has given up, so that the request must be left out.
+    /// Records that a transaction includes the request; false if its submitter has stopped waiting, in which case the
+    /// transaction must leave it out.
     func beginAttempt() -> Bool {
         state.withLock { state in
             if !state.isAbandoned { state.attempts += 1 }

@@ -11,7 +11,7 @@ final class WALWriter: RegionWorker {
     /// The outcome of each request of a transaction, by the bytes of its ID.
     private typealias Results = [[UInt8]: Result<UInt64, any Error>]
 
-    /// The state of ``run()``.
+    /// The state that the writer's loop keeps from one transaction to the next.
     private struct Progress {
         /// Whether the store is known to use write-ahead replication.
         var isStarted = false
@@ -20,7 +20,7 @@ final class WALWriter: RegionWorker {
         var requestsMax = 4096
     }
 
-    /// The maximum size of a transaction; a larger write gets a transaction of its own.
+    /// The maximum total size of the writes in one transaction, in bytes; a larger write gets a transaction of its own.
     private static let bytesMax = 4 << 20
     private static let retryMilliseconds: Int64 = 100
     private static let catchUpMilliseconds: Int64 = 1000
@@ -66,7 +66,8 @@ final class WALWriter: RegionWorker {
             var batch: [WALRequest] = []
             do {
                 if !progress.isStarted {
-                    // Check the database first: starting the log locks out the processes that still use an outbox.
+                    // Check that the database is usable before starting the write-ahead log, because starting it locks
+                    // out the processes that still use an outbox.
                     _ = try await connection.read()
                     try await link.startWAL()
                     progress.isStarted = true
@@ -109,8 +110,8 @@ final class WALWriter: RegionWorker {
             let start = transaction.cursor
             let (entries, results) = try await apply(batch, in: &transaction)
             try await transaction.record(entries)
-            // Append even if there are no entries. The store's checks then prove that the duplicates and rejections in
-            // this batch were decided by the primary, against the latest state.
+            // Append even if there are no entries. If the store accepts the append, that proves that this region was
+            // the primary and had the latest state when it found the batch's duplicates and rejections.
             var append = WALCommand.Append(
                 region: region,
                 log: start.log,
@@ -122,12 +123,12 @@ final class WALWriter: RegionWorker {
             do {
                 fence = try await link.append(append, entries)
             } catch let error as HoldfastError where error.code == .staleToken {
-                // Another process has rejected a request. It may be the retry of one whose caller has given up here,
-                // and which must then not commit (R10).
+                // The fence is stale because another process has rejected a request. That may have been a client's
+                // retry of a request in this batch whose submitter has timed out, which must then not commit (R10).
                 fence = error.count ?? 0
                 guard !batch.contains(where: \.isAbandoned) else { throw error }
-                // Retry in this transaction: its lock on the position row keeps that process from raising the fence
-                // again.
+                // Retry the append with the new fence in this transaction, whose lock on the position row keeps the
+                // other process from raising the fence again.
                 append.fence = fence
                 fence = try await link.append(append, entries)
             }
@@ -144,7 +145,8 @@ final class WALWriter: RegionWorker {
         let (known, start) = (try await transaction.known(among: batch.map(\.id)), transaction.cursor.position.index)
         var (entries, results): ([WALEntry], Results) = ([], [:])
         for request in batch {
-            // Swift would consider two spellings of an accented letter equal, but the databases compare bytes.
+            // Use the ID's bytes as the key: `String` treats two Unicode encodings of an accented letter as equal, but
+            // the databases compare bytes.
             let id = Array(request.id.utf8)
             guard results[id] == nil else { continue }
             if known.contains(id) {
@@ -181,9 +183,11 @@ final class WALWriter: RegionWorker {
         }
         requeue(batch)
         if error is WALTransaction.Aborted || refusal?.code == .staleToken { return }
-        // The store was replaced by a new one.
+        // `notConfigured` means that the store was replaced by a new one, in which the write-ahead log must be started
+        // again.
         if refusal?.code == .notConfigured { progress.isStarted = false }
-        // A new primary usually lags a little. Keep the connection free for the replay until it has reached the head.
+        // The database is behind the log's head, as is usual for a new primary. Leave the connection to the replay, for
+        // up to a second, so that the database can catch up.
         if let refusal, refusal.code == .replayPending, !batch.isEmpty, let head = refusal.count,
             let applied = try? await connection.read().position.index, applied < head
         {
@@ -205,7 +209,8 @@ final class WALWriter: RegionWorker {
         let primary = refusal.code == .staleEpoch ? refusal.region : nil
         let error = primary.map { HoldfastError(code: .notLeader, message: refusal.message, region: $0) } ?? refusal
         for request in batch {
-            // The store has refused this attempt, but it may have accepted an earlier one.
+            // The store has refused this attempt, but it may have accepted an earlier attempt of the same request,
+            // whose outcome is then unknown.
             request.finish(.failure(request.attempts == 1 ? error : .unconfirmed(primary: primary, refusal.message)))
         }
     }
