@@ -2,7 +2,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("The links in the documentation", .throttled) struct LinkTests {
+@Suite("The links in the documentation", .throttled) struct PageLinkTests {
     private static func pages(in folder: String) throws -> [String] {
         try FileManager.default.contentsOfDirectory(atPath: Tool.source(folder).path).filter { $0.hasSuffix(".md") }
     }
