@@ -92,6 +92,7 @@ import Testing
             #"{"origin":"us","incarnation":0,"sequence":2,"key":"k"}"#,
             #"{"origin":"us","incarnation":0,"sequence":-2,"key":"k","value":"v"}"#,
             #"{"origin":"us","incarnation":0,"sequence":2,"key":"k","value":"v","colour":"red"}"#,
+            #"{"origin":"us","incarnation":0,"sequence":2,"\u0000key":"k","value":"v"}"#,
             #"{"origin":"u s","incarnation":0,"sequence":2,"key":"k","value":"v"}"#,
             #"["origin"]"#, "not json", #"{"origin":"us""#,
         ]

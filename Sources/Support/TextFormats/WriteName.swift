@@ -9,10 +9,11 @@ enum WriteName: String, CaseIterable {
     /// The bytes of each name as one number, which can be compared faster than a string.
     private static let codes = allCases.map { code(Array($0.rawValue.utf8).span) }
 
-    /// Packs the bytes of a field name into one integer; returns 0 if the name is longer than 16 bytes.
+    /// Packs the bytes of a field name into one integer; returns 0 if the name is longer than 15 bytes.
     private static func code(_ name: Span<UInt8>) -> UInt128 {
-        guard name.count <= 16 else { return 0 }
-        var code: UInt128 = 0
+        guard name.count <= 15 else { return 0 }
+        // The leading 1 distinguishes names that differ only in leading NUL characters.
+        var code: UInt128 = 1
         for index in 0..<name.count { code = code << 8 | UInt128(name[index]) }
         return code
     }
