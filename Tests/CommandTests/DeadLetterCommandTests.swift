@@ -118,7 +118,7 @@ import Testing
         let members = try #require(try object(plan.output)?["plan"] as? [String: Any])
         #expect(members["letters"] as? Int == 4)
         #expect(plan.output.contains(#""positions":[{"first":7,"last":9},{"first":21,"last":21}]"#))
-        #expect(members["next"] as? String == "holdfast dlq drop \(store.path) --region eu --all --yes")
+        #expect(members["next"] as? String == "holdfast dlq drop \(store.path) --region eu --to 21 --yes")
         #expect(try store.run("dlq drop", "--region", "eu", "--all", "--format", "table").output.contains("7-9, 21"))
         #expect(try positions(store) == [7, 8, 9, 21])
         let some = try store.run("dlq drop", "--region", "eu", "--position", "8", "--position", "21", "--yes")

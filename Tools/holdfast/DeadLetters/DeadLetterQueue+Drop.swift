@@ -43,6 +43,9 @@ extension DeadLetterQueue {
 
         private func printPlan(_ selection: EntrySelection, _ found: Set<UInt64>) throws {
             let ranges: [ClosedRange<UInt64>] = found.sorted().reduce(into: []) { $0.extend(by: $1) }
+            // End the suggested command at the last match, so that it spares writes that are rejected later.
+            var selection = selection
+            if selection.positions.isEmpty, let last = found.max() { selection.to = last }
             // The plan lists at most this many ranges, but counts all dead letters.
             let named = ranges.prefix(1000)
             let never = "'\(region)' will not receive \(found.count == 1 ? "it" : "them") from this store"
