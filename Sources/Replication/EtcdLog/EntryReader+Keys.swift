@@ -29,7 +29,7 @@ extension EntryReader {
     /// delivered, and a watch can continue from there.
     ///
     /// - Returns: True if a trim may have deleted undelivered entries. In that case,
-    ///   ``LogDelivery/compacted(through:)`` has been delivered, and the reader must stop.
+    ///   `LogDelivery/compacted(through:)` has been delivered, and the reader must stop.
     func readKeys() async throws -> Bool {
         let last = progress.withLock { $0.last }
         var found: [Listed] = []
@@ -67,7 +67,7 @@ extension EntryReader {
         return false
     }
 
-    /// Delivers ``LogDelivery/compacted(through:)`` if a trim may have deleted undelivered entries.
+    /// Delivers `LogDelivery/compacted(through:)` if a trim may have deleted undelivered entries.
     ///
     /// - Returns: Whether it was delivered.
     private func hasBeenTrimmed() async throws -> Bool {

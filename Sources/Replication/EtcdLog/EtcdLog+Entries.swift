@@ -15,7 +15,7 @@ extension EtcdLog {
     /// applying earlier ones are merged into that delivery, so that they share a transaction.
     ///
     /// If etcd has compacted the revisions that the watch needs, the iterator reads the entries from their keys
-    /// instead. It returns ``LogDelivery/compacted(through:)`` only if ``trim(through:)`` may have deleted some of
+    /// instead. It returns `LogDelivery/compacted(through:)` only if ``trim(through:)`` may have deleted some of
     /// them, so etcd's automatic compaction is safe to use.
     ///
     /// Each iterator reads the log separately, and only one task may use it.

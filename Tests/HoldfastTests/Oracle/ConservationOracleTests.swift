@@ -98,7 +98,7 @@ private struct Planted: Sendable, CustomTestStringConvertible {
             let entry = QueueEntry(position: 3, enqueuedAt: Timestamp(milliseconds: 0), write: write)
             oracle.received([entry], from: region)
         },
-        Planted("a batch comes again that is beyond the window", .doubled, "more than the 10 in flight") {
+        Planted("a batch comes again that is beyond the window", .doubled, "at most 10 can be in flight") {
             $0.received(Array($1.entries[0..<10]), from: region)
             $0.received(Array($1.entries[10..<20]), from: region)
             $0.received([$1.entries[5]], from: region)

@@ -5,7 +5,7 @@ import RegionFailover
 import ReplayFormat
 internal import ReplayStore
 
-/// The commands of ``FailoverStateMachine`` for the conformance suite.
+/// The commands of `FailoverStateMachine` for the conformance suite.
 ///
 /// The counter that the suite observes is the number of writes in one region's queue. Each `step` command removes one
 /// write from that queue.
