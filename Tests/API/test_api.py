@@ -1,5 +1,8 @@
 """One suite for the HTTP API, which runs on a local store and on replicas."""
 
+import json
+import random
+
 from harness import DEPLOYMENT, Node, ProgramTest, ask_socket, tool, until, writes
 
 TOKEN = "operate-0123456789abcdef"
@@ -54,6 +57,19 @@ class LocalTest(ProgramTest):
         self.assertEqual(positions[1:], list(range(11, 1001)))
         found = [[row["position"] for row in node.get(f"/batches?region=eu&key={k}").lines] for k in ["k990", "k3"]]
         self.assertEqual(found, [[990], []])
+
+    def test_the_plan_of_a_byte_limit_names_what_it_drops(self) -> None:
+        node = self.configured()
+        # Hexadecimal text compresses by half, so stored and raw bytes differ.
+        values = random.Random(1)
+        for first in range(1, 400, 20):
+            lines = [writes([n], value=values.randbytes(500).hex()) for n in range(first, first + 20)]
+            node.post("/append?region=eu", "".join(lines))
+        node.post("/acknowledge?region=eu&through=7")
+        limit = ["region", "limits", node.url, "--region", "eu", "--bytes", 50_000, "--overflow", "dropOldest"]
+        planned = sum(drop["entries"] for drop in json.loads(tool(*limit).stdout)["plan"]["drops"])
+        self.assertEqual(tool(*limit, "--yes").returncode, 0)
+        self.assertIn(f'holdfast_dropped_writes_total{{region="eu"}} {planned}\n', node.get("/metrics").text)
 
     def test_limits_and_their_counters(self) -> None:
         node = self.configured()

@@ -115,13 +115,16 @@ extension StoreView {
         for region in limits.keys.sorted() where rows[region] == nil { throw .unknownRegion(region) }
         var estimates: [RegionID: DropEstimate] = [:]
         for (region, row) in rows where row.limits.overflow == .dropOldest && row.entries > 0 {
-            var excess = StoreTransaction.Excess(of: region, in: rows, total: total, bytes: \.storedBytes)
+            var excess = StoreTransaction.Excess(of: region, in: rows, total: total, bytes: limitedBytes)
             excess.before = StoreTransaction.cutoff(row, clock, now: now)
             let estimate = try estimate(excess, region, row, decode)
             if estimate != .nothing { estimates[region] = estimate }
         }
         return estimates
     }
+
+    /// The bytes of a queue that count towards its limits: raw bytes on a replica, and stored bytes otherwise.
+    private func limitedBytes(_ row: RegionRow) -> UInt64 { superblock.mode == .local ? row.storedBytes : row.rawBytes }
 
     /// Returns the entries that must be dropped from the head of a queue to meet the limits in `excess`.
     private func estimate(
@@ -142,19 +145,27 @@ extension StoreView {
             let count = min(over, UInt64(run.count))
             (head, over) = (run.lowerBound + count, over - count)
         }
-        var storedBytes = row.storedBytes
+        var bytes = limitedBytes(row)
+        let bytesMax = excess.storedAtMost ?? .max
         var cutoff = excess.before
         try forEachBlock(of: row.number) { (stored) throws(HoldfastError) in
-            let isOver = excess.storedAtMost.map { storedBytes > $0 } ?? false
-            guard isOver || cutoff != nil, let block = try? stored.verified() else { return false }
-            if isOver { head = max(head, block.header.lastPosition + 1) }
+            guard bytes > bytesMax || cutoff != nil, let block = try? stored.verified() else { return false }
+            if bytes > bytesMax, superblock.mode == .local {
+                head = max(head, block.header.lastPosition + 1)
+                bytes -= min(bytes, block.storedBytes)
+            } else if bytes > bytesMax {
+                // Replicas drop entry by entry, because their blocks can have different boundaries.
+                for entry in (try? decode(block)) ?? [] where entry.position >= row.headPosition && bytes > bytesMax {
+                    head = max(head, entry.position + 1)
+                    bytes -= min(bytes, UInt64(entry.write.rawBytes))
+                }
+            }
             if let time = cutoff {
                 let entries = block.header.firstEnqueuedAt < time ? try? decode(block) : nil
                 let old = entries?.filter { $0.position >= row.headPosition }.prefix { $0.enqueuedAt < time }
                 if let last = old?.last?.position { head = max(head, last + 1) }
                 if old?.last?.position != block.header.lastPosition { cutoff = nil }
             }
-            storedBytes -= min(storedBytes, block.storedBytes)
             return true
         }
         guard head > row.headPosition else { return .nothing }
