@@ -127,7 +127,8 @@ struct ConnectionFault: Sendable {
         if message.contains("before completing the HTTP/2 connection preface") {
             return Self(
                 "\(endpoint) closes each connection at once",
-                "If it expects TLS, set tls (--authority). Otherwise check this member, or the proxy in front of it."
+                "If it expects TLS, set tls (--authority); if it does not speak TLS, leave out tls. \(clientPort) "
+                    + "Otherwise check this member, or the proxy in front of it."
             )
         }
         if message.contains("HTTP Status Code") || message.contains("content-type") {
