@@ -15,9 +15,11 @@ import ToolOptions
               holdfast append store --region eu --incarnation 0 writes.jsonl
               holdfast queues store
 
-            Most subcommands also accept the URL of a holdfast-node in place of a directory. Four rarely needed \
-            subcommands are not listed below: digest, simulate, snapshot and upgrade. Use 'holdfast help <subcommand>' \
-            to read about them.
+            Subcommands also accept the URL of a holdfast-node in place of a directory, except for those that work on \
+            the files: \(RemoteNode.localSubcommands.sorted().joined(separator: ", ")).
+
+            Four rarely needed subcommands are not listed below: digest, simulate, snapshot and upgrade. Use \
+            'holdfast help <subcommand>' to read about them.
 
             Results go to standard output, and everything else goes to standard error. Exit codes: 0 success, 1 \
             request refused or other error, 64 usage error, 65 damaged store or malformed input, 66 not found, 73 \

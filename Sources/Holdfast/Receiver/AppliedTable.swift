@@ -19,7 +19,7 @@ internal import ReplayStore
 /// The statements have no bind parameters; the only values in them are numbers, region names and base64. The first
 /// statement takes a lock, which serialises concurrent calls on the same database.
 public enum AppliedTable {
-    /// The statements that create the tables if they do not exist, for SQLite 3.24 or later and for PostgreSQL.
+    /// The statements that create the tables if they do not exist, for SQLite 3.35 or later and for PostgreSQL.
     public static let schema = [
         """
         CREATE TABLE IF NOT EXISTS holdfast_applied (

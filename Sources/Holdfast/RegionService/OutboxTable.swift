@@ -24,7 +24,7 @@ internal import ReplayStore
 /// yourself, run `DELETE FROM holdfast_outbox_counter` after a restore, before the first new write. Otherwise new
 /// writes reuse the sequence numbers of lost ones, and are discarded as duplicates.
 public enum OutboxTable {
-    /// The statements that create the tables if they do not exist, for SQLite 3.24 or later and for PostgreSQL.
+    /// The statements that create the tables if they do not exist, for SQLite 3.35 or later and for PostgreSQL.
     public static let schema = [
         """
         CREATE TABLE IF NOT EXISTS holdfast_outbox_counter (

@@ -9,8 +9,8 @@ extension Region {
             abstract: "Show or set the duration of the leases that prevent two primaries from writing at once.",
             discussion: """
                 Enable leases only after every writer uses a LeadKeeper. Each change of the acting primary then waits \
-                for the longest lease of the current epoch, plus a safety margin of 25 %. Holdfast 0.1.0 cannot open a \
-                store that uses leases.
+                for the longest lease of the current epoch, plus a safety margin of 25 %. Releases without leases \
+                cannot open a store that uses them.
 
                 Examples:
                   holdfast region lease ./store 1s

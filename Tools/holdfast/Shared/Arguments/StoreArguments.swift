@@ -37,7 +37,7 @@ struct StoreArgument: ParsableArguments {
 /// The store argument alone, for subcommands that never wait for another process.
 struct StorePath: ParsableArguments {
     @Argument(
-        help: ArgumentHelp("The store's directory, or the URL of a node.", valueName: "store"),
+        help: ArgumentHelp("The store's directory.", valueName: "store"),
         completion: .directory
     )
     var given: String

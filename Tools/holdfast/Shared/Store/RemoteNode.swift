@@ -8,7 +8,7 @@ import TextFormats
 /// A `holdfast-node` that the command line names by its URL, in place of a store.
 struct RemoteNode: ServiceConnection {
     /// The subcommands that need a store's files or a persistent connection, and so cannot use a URL.
-    private static let localSubcommands = [
+    static let localSubcommands = [
         "init", "load", "digest", "diff", "check", "compact", "restore", "recover", "upgrade", "replay",
         "drain", "crashtest",
     ]
