@@ -56,6 +56,7 @@ struct CrashTest: AsyncParsableCommand {
     }
 
     func run() async throws {
+        PassProgress.hide()
         if let workerLife {
             let place = CrashRun.Place(directory)
             return try await CrashWorkload(

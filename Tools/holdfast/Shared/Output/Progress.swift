@@ -76,6 +76,9 @@ enum PassProgress {
         try await body()
     }
 
+    /// Stops showing passes, for a subcommand that draws a progress line of its own.
+    static func hide() { StoreProgress.observe { _, _, _ in } }
+
     private static func note(_ pass: StoreProgress.Pass, _ done: UInt64, of total: UInt64?) {
         state.withLock { state in
             if state?.pass != pass || done < state?.done ?? 0 {
