@@ -142,7 +142,7 @@ extension FailoverError {
         Self(
             code: .needsResync,
             message: "Region '\(region)' lacks writes that replay cannot deliver. With write-ahead replication, "
-                + "'holdfast replication status' shows the repair. Otherwise copy the data to the region, and clear "
+                + "the replication status shows the repair. Otherwise copy the data to the region, and clear "
                 + "its resync mark\(advice)",
             region: region
         )
