@@ -148,10 +148,8 @@ import Testing
     }
 
     @Test("dlq can read a store that another process has open, but not change it") func inUse() throws {
-        let receiver = try parked([7])
-        let store = receiver.store
-        try store.run("append", "--region", "ap", input: ToolStore.lines(1...1))
-        let holder = try receiver.start("touch begun; while [ ! -e go ]; do sleep 0.01; done", region: "ap")
+        let store = try parked([7]).store
+        let holder = try Service(holding: store.path)
         #expect(try positions(store) == [7])
         #expect(try store.run("dlq show", "--region", "eu", "--position", "7").status == 0)
         #expect(try store.run("dlq export").lines.count == 1)
@@ -161,9 +159,7 @@ import Testing
         #expect(try store.run("region limits").status == 0)
         #expect(try store.run("region replay", "eu").status == 0)
         #expect(try store.run("region replay", "eu", "--rate", "5", "--wait", "0s").status == 75)
-        try receiver.make("go")
-        holder.waitUntilExit()
-        #expect(holder.terminationStatus == 0)
+        #expect(try holder.close())
     }
 
     @Test("a dead letter keeps at most 1,024 bytes of the region's reason, and cuts no character in half")
