@@ -29,12 +29,9 @@ CHANGED: list[tuple[str, str]] = [
     ('"holdfast":"0.1.0"', '"holdfast":"1.0.0"'),
     # Reworded messages.
     ("write its parameters behind the path", "put its parameters in the query string"),
-    (
-        "No failover of 'us' is under way as closing 1. Nothing changed. Begin the failover first, then make sure "
-        "that the region is off, and name the closing that it shows.",
-        "There is no pending failover of 'us' with closing number 1. Nothing was changed. Start the failover, make "
-        "sure that the region is off, and then pass the number that the failover reports.",
-    ),
+    ("No failover of 'us' is under way as closing 1.", "There is no pending failover of 'us' with closing number 1."),
+    ("1. Nothing changed. Begin the failover first, then make", "1. Nothing was changed. Start the failover, make"),
+    ("off, and name the closing that it shows.", "off, and then pass the number that the failover reports."),
     # New parameters and members.
     (", epoch, primaryIsOff. Nothing", ", epoch, primaryIsOff, reason. Nothing"),
     ("bytesMax, force.", "bytesMax, force, add, remove."),

@@ -170,7 +170,9 @@ class RestoreTest(ProgramTest):
         node = self.replica()
         node.post("/append?region=eu", writes([3]))
         node.stop(signal.SIGTERM)
-        self.assertIn("already contains a replica", self.restore("b1", "--to", "r1", "--epoch", 1, "--prefix", "other/").stderr)
+        self.assertIn(
+            "already contains a replica", self.restore("b1", "--to", "r1", "--epoch", 1, "--prefix", "other/").stderr
+        )
 
     def test_a_killed_restore_can_be_repeated_and_loses_no_write(self) -> None:
         if subprocess.run(["strace", "-o", "/dev/null", "true"], check=False).returncode != 0:

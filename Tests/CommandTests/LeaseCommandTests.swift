@@ -23,7 +23,10 @@ import Testing
     @Test("a switchover that the old primary does not confirm is withdrawn") func unconfirmed() throws {
         let store = try ToolStore("--lease", "20ms")
         let outcome = try store.run("region switchover", "eu", "--within", "50ms")
-        #expect(outcome.status == 1 && outcome.errorOutput.contains("'us' remains the primary"), "\(outcome.errorOutput)")
+        #expect(
+            outcome.status == 1 && outcome.errorOutput.contains("'us' remains the primary"),
+            "\(outcome.errorOutput)"
+        )
         #expect(try store.run("region lease").output == #"{"leaseMs":20,"waitMs":25,"closing":null}"# + "\n")
     }
 

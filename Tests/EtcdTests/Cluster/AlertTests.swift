@@ -102,7 +102,9 @@ struct AlertTests {
         try await cluster.ask(0, "POST", "/append?region=us", lines)
         let grown = try await wait(cluster, "/metrics") { _ in true }
         #expect(grown.contains(#"holdfast_queue_growth{region="us"} 5"#), "\(grown)")
-        let found = try await problems(cluster).first { $0.problem.hasPrefix("us is responding again after a failover") }
+        let found = try await problems(cluster).first {
+            $0.problem.hasPrefix("us is responding again after a failover")
+        }
         let problem = try #require(found)
         #expect(problem.problem.contains("5 writes are still queued for it"), "\(problem)")
         try await follow(problem)
