@@ -10,6 +10,9 @@
 /^\.Nm$/ && command { $0 = command }
 /^\.Nd "/ { $0 = ".Nd " substr($0, 6, length($0) - 6) }
 
+# groff would read a line of text that begins with an apostrophe or a dot as a request, and drop it.
+/^'/ || /^\.[^A-Z\\]/ { $0 = "\\&" $0 }
+
 # Headings and paragraph breaks are held back until there is something to follow them, so that none is left dangling.
 /^\.Sh / { end_example(); heading = $0; paragraph = 0; next }
 /^$/ || /^\.Pp$/ { end_example(); paragraph = 1; next }
