@@ -115,16 +115,17 @@ extension StoreView {
         for region in limits.keys.sorted() where rows[region] == nil { throw .unknownRegion(region) }
         var estimates: [RegionID: DropEstimate] = [:]
         for (region, row) in rows where row.limits.overflow == .dropOldest && row.entries > 0 {
-            var excess = StoreTransaction.Excess(of: region, in: rows, total: total, bytes: limitedBytes)
+            // Replicas enforce byte limits on raw bytes, and local stores on stored bytes.
+            let isLocal = superblock.mode == .local
+            var excess = StoreTransaction.Excess(of: region, in: rows, total: total) {
+                isLocal ? $0.storedBytes : $0.rawBytes
+            }
             excess.before = StoreTransaction.cutoff(row, clock, now: now)
             let estimate = try estimate(excess, region, row, decode)
             if estimate != .nothing { estimates[region] = estimate }
         }
         return estimates
     }
-
-    /// The bytes of a queue that count towards its limits: raw bytes on a replica, and stored bytes otherwise.
-    private func limitedBytes(_ row: RegionRow) -> UInt64 { superblock.mode == .local ? row.storedBytes : row.rawBytes }
 
     /// Returns the entries that must be dropped from the head of a queue to meet the limits in `excess`.
     private func estimate(
@@ -145,12 +146,13 @@ extension StoreView {
             let count = min(over, UInt64(run.count))
             (head, over) = (run.lowerBound + count, over - count)
         }
-        var bytes = limitedBytes(row)
+        let isLocal = superblock.mode == .local
+        var bytes = isLocal ? row.storedBytes : row.rawBytes
         let bytesMax = excess.storedAtMost ?? .max
         var cutoff = excess.before
         try forEachBlock(of: row.number) { (stored) throws(HoldfastError) in
             guard bytes > bytesMax || cutoff != nil, let block = try? stored.verified() else { return false }
-            if bytes > bytesMax, superblock.mode == .local {
+            if bytes > bytesMax, isLocal {
                 head = max(head, block.header.lastPosition + 1)
                 bytes -= min(bytes, block.storedBytes)
             } else if bytes > bytesMax {
