@@ -4,7 +4,7 @@ public import ReplayStore
 
 /// An in-memory replicated log with fault injection, for tests.
 ///
-/// It writes nothing to disk and replicates nothing. It meets the contract of ``ReplicatedLog``, and deliberately
+/// It writes nothing to disk and replicates nothing. It meets the contract of `ReplicatedLog`, and deliberately
 /// guarantees as little else as possible. With ``Faults``, it loses, duplicates and reorders proposals as a real engine
 /// may, driven by a seeded random number generator. Test with a real engine too.
 public final class MemoryLog: ReplicatedLog {

@@ -3,7 +3,7 @@ internal import ReplayStore
 
 /// A command without its envelope, for a conformance suite.
 public struct ConformanceCommand: Sendable, Hashable {
-    /// The number that identifies the type of the command, which is at least ``CommandEnvelope/firstKind``.
+    /// The number that identifies the type of the command, which is at least `CommandEnvelope/firstKind`.
     public var kind: UInt8
     /// The command's data, without the envelope.
     public var payload: [UInt8]

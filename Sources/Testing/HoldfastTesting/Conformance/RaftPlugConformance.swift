@@ -1,7 +1,7 @@
 public import RaftApply
 internal import ReplayStore
 
-/// A consensus engine with three members, which ``RaftPlugConformance`` starts and stops.
+/// A consensus engine with three members, which `RaftPlugConformance` starts and stops.
 public protocol PluggedCluster: Sendable {
     /// Starts a member, forwards its callbacks to the plug, and connects the plug to the engine.
     ///
@@ -19,7 +19,7 @@ public protocol PluggedCluster: Sendable {
     func end() async
 }
 
-/// A conformance suite for the code that connects an engine to a ``RaftPlug``.
+/// A conformance suite for the code that connects an engine to a `RaftPlug`.
 ///
 /// ```swift
 /// @Test(arguments: conformance.cases) func conforms(case: ConformanceCase) async throws { try await `case`.run() }

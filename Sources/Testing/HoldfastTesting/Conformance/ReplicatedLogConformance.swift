@@ -1,7 +1,7 @@
 public import RaftApply
 import ReplayStore
 
-/// Test cases that any implementation of ``ReplicatedLog`` must pass.
+/// Test cases that any implementation of `ReplicatedLog` must pass.
 ///
 /// ```swift
 /// @Test(arguments: conformance.cases) func conforms(case: ConformanceCase) async throws { try await `case`.run() }

@@ -2,7 +2,7 @@ private import FoundationEssentials
 public import RaftApply
 internal import ReplayStore
 
-/// Test cases that any implementation of ``OnDiskStateMachine`` must pass.
+/// Test cases that any implementation of `OnDiskStateMachine` must pass.
 ///
 /// Run each case in a test of your own:
 ///
