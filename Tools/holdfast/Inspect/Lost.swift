@@ -62,7 +62,9 @@ struct Lost: ParsableCommand {
     /// That happens in a restored store, which has no record of the writes that were accepted after its backup.
     private func emptyText(_ reader: StoreReader) -> String {
         let rows = try? reader.withSnapshot { (view) throws(HoldfastError) in try view.regionRows() }
-        let marked = (rows ?? []).filter { $1.needsResync && $0 == region ?? $0 }.map { "'\($0.0)'" }
+        let marked = (rows ?? []).filter { name, row in row.needsResync && (region == nil || name == region) }.map {
+            "'\($0.0)'"
+        }
         guard !marked.isEmpty else { return "Nothing was lost." }
         return """
             No lost entries are recorded, but a resync is needed for \(marked.joined(separator: ", ")). If this store \
