@@ -311,8 +311,9 @@ package struct StoreView: RowReader, ~Copyable {
         try source.scan(table, from: start, readsValues: false) { (key, _) throws(HoldfastError) in try body(key) }
     }
 
-    /// The number of the last transaction replayed from the journal, or else the one that the superblock records for
-    /// the journal; 0 if there is neither.
+    /// The number of the newest transaction that this snapshot contains; 0 if the store has no journal.
+    ///
+    /// It is the last one in the memtable, or the last checkpointed one if the memtable is empty.
     package var lastTransaction: UInt64 { source.memtable.transaction ?? superblock.journal?.transaction ?? 0 }
 
     /// The free space in the data file, and the last transaction of the store.

@@ -4,7 +4,7 @@ package import RegionFailover
 package import ReplayFormat
 
 // An operator can remove entries from anywhere in a queue. Each block that contains a removed entry is split: every
-// stretch of remaining entries becomes a block of its own and keeps its positions. A row of the table `lost` records
+// contiguous range of remaining entries becomes a block and keeps its positions. A row of the table `lost` records
 // each gap, together with the value of the queue's running digest after the gap, so the digest chain does not change.
 
 /// The part of an operator's removal of queued entries that one transaction performs.

@@ -80,8 +80,9 @@ public struct UnknownAppends: Sendable {
             if known.insert(identity).inserted, let position = positions[identity] {
                 given.append(position)
             } else {
-                // Either the append contains this write twice, or the write was never observed. Reporting an unobserved
-                // write as a duplicate deliberately makes the outcome impossible, because the append was not atomic.
+                // Either the append contains this write twice, or the write was never observed. The latter means that
+                // the append was not atomic. Calling the write a duplicate then gives an outcome that no correct store
+                // could return, so the linearizability check fails, as it should.
                 duplicates.append(index)
             }
         }

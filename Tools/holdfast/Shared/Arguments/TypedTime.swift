@@ -15,7 +15,9 @@ struct TypedTime: Sendable, Hashable {
     let meaning: Meaning
     /// Whether the time has no fraction of a second, like the times that the tool prints.
     private(set) var isWholeSecond = false
-    /// Whether the text is a number of milliseconds since 1970, in which case its interpretation is not printed.
+    /// Whether the text is a number of milliseconds since 1970.
+    ///
+    /// For every other form, the tool prints the time that it has understood, so that the operator can check it.
     private(set) var isPlain = false
 
     /// The accepted forms, for the help text of an option.

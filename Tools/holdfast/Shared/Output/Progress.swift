@@ -24,7 +24,7 @@ struct Progress {
 
     /// Updates the line if `count`, the number of finished items, is a multiple of 64.
     ///
-    /// `done`: The progress towards the total, which may be in another unit, such as bytes.
+    /// `done`: The amount of work completed, in the unit of `newTotal`. That can be bytes while `count` counts entries.
     mutating func note(_ count: UInt64, done: Int64, of newTotal: Int64? = nil) {
         if count.isMultiple(of: 64) { noteStep(count, done: done, of: newTotal) }
     }
