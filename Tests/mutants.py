@@ -581,8 +581,8 @@ MUTANTS = [
     (
         "outbox: a promoted region writes before it has applied its queue",
         "Sources/Holdfast/Leadership/LeadKeeper.swift",
-        "if waitsForBacklog, answer.backlog != nil {",
-        "if !ON, waitsForBacklog, answer.backlog != nil {",
+        "if waitsForBacklog, response.backlog != nil {",
+        "if !ON, waitsForBacklog, response.backlog != nil {",
         "OutboxRepairTests/backlog",
     ),
     (

@@ -155,10 +155,10 @@ def repeat(regions, chance):
 
 def operate(regions, chance, tool):
     """An operator pauses, limits, parks, retries and fails over with the tool, while the service runs."""
-    def holdfast(verb, *words):
-        done = subprocess.run([tool, *verb.split(), regions.store, *words, "--format", "jsonl"], capture_output=True, text=True)
+    def holdfast(subcommand, *words):
+        done = subprocess.run([tool, *subcommand.split(), regions.store, *words, "--format", "jsonl"], capture_output=True, text=True)
         if done.returncode:
-            raise SystemExit(f"FAILED: holdfast {verb} {' '.join(words)}: {done.stderr}")
+            raise SystemExit(f"FAILED: holdfast {subcommand} {' '.join(words)}: {done.stderr}")
         return [json.loads(line) for line in done.stdout.splitlines()]
 
     leader = regions.leader()

@@ -13,10 +13,10 @@ import TextFormats
         let store = try ToolStore()
         try store.run("region pause", "eu", "--reason", "db\nmoved", "--for", "1h")
         try store.run("region pause", "ap")
-        for verb in ["queues", "region status"] {
-            let lines = try store.run(verb, "--format", "table").lines.suffix(2)
-            #expect(lines.first == "ap: paused, until it is resumed", "\(verb)")
-            #expect(lines.last?.hasPrefix("eu: paused: db\\u{a}moved, until 20") == true, "\(verb)")
+        for subcommand in ["queues", "region status"] {
+            let lines = try store.run(subcommand, "--format", "table").lines.suffix(2)
+            #expect(lines.first == "ap: paused, until it is resumed", "\(subcommand)")
+            #expect(lines.last?.hasPrefix("eu: paused: db\\u{a}moved, until 20") == true, "\(subcommand)")
         }
         #expect(try store.run("queues", "--format", "jsonl").lines.count == 3)
     }
@@ -59,8 +59,8 @@ import TextFormats
         let store = try ToolStore()
         let (nope, file) = (store.directory.appending("nope"), store.directory.appending("file"))
         try Data().write(to: URL(fileURLWithPath: file))
-        for verb in [["info"], ["queues"], ["append", "--region", "eu"]] {
-            let outcome = try Tool.run([verb[0], nope] + verb.dropFirst(), input: "")
+        for subcommand in [["info"], ["queues"], ["append", "--region", "eu"]] {
+            let outcome = try Tool.run([subcommand[0], nope] + subcommand.dropFirst(), input: "")
             #expect(
                 outcome.status == 66 && outcome.errorOutput.contains("holdfast init \(nope)"),
                 "\(outcome.errorOutput)"
@@ -105,7 +105,7 @@ import TextFormats
         #expect(error["regions"] as? [String] == ["ap", "eu", "us"])
     }
 
-    @Test("the error for a mistyped verb suggests the right one") func verbs() throws {
+    @Test("the error for a mistyped subcommand suggests the right one") func subcommands() throws {
         let store = try ToolStore()
         for (arguments, meant) in [
             (["queue", store.path], "'holdfast queues'"),
@@ -117,7 +117,7 @@ import TextFormats
             (["fsck", store.path], "'holdfast check'"), (["repair", store.path], "'holdfast recover'"),
             (["export", store.path], "'holdfast dump'"), (["import", store.path], "'holdfast load'"),
             (["region", "list", store.path], "'holdfast region status'"),
-            // A verb without its group.
+            // A subcommand without its group.
             (["pause", store.path, "eu"], "'holdfast region pause'"),
         ] {
             let outcome = try Tool.run(arguments)
@@ -130,18 +130,18 @@ import TextFormats
         #expect(editDistance("kitten", "sitting") == 3)
     }
 
-    @Test("the help of each verb has examples that fit on one line") func examples() throws {
-        for verb in [
+    @Test("the help of each subcommand has examples that fit on one line") func examples() throws {
+        for subcommand in [
             "init", "append", "info", "queues", "records", "get", "lost", "digest", "diff", "drain", "ack", "dump",
             "load",
             "check", "backup", "restore", "upgrade", "region", "snapshot", "history", "simulate", "doctor", "replay",
             "dlq",
             "region pause", "region replay", "dlq list", "dlq drop", "dlq retry",
         ] {
-            let help = try Tool.run(["help"] + verb.split(separator: " ").map(String.init)).lines
-            let start = try #require(help.firstIndex { $0.hasPrefix("Example") }, "\(verb)")
+            let help = try Tool.run(["help"] + subcommand.split(separator: " ").map(String.init)).lines
+            let start = try #require(help.firstIndex { $0.hasPrefix("Example") }, "\(subcommand)")
             let examples = help[(start + 1)...].prefix { !$0.isEmpty }
-            #expect(examples.allSatisfy { $0.hasPrefix("  ") }, "\(verb): \(Array(examples))")
+            #expect(examples.allSatisfy { $0.hasPrefix("  ") }, "\(subcommand): \(Array(examples))")
         }
     }
 
@@ -193,7 +193,8 @@ import TextFormats
         }
     }
 
-    @Test("no verb opens the rest of a killed load, and the error says how to remove it") func killedLoad() throws {
+    @Test("no subcommand opens the rest of a killed load, and the error says how to remove it") func killedLoad() throws
+    {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...20))
         let copy = store.directory.appending("copy")
@@ -249,8 +250,8 @@ import TextFormats
         var bytes = Data()
         var json = Tool.Outcome?.none
         var pages: Int { json?.output.components(separatedBy: #""code":"page."#).count ?? 0 }
-        // The place of the branch pages depends on the size and on chance. So try stores until the part that is left has
-        // some.
+        // The place of the branch pages depends on the size and on chance. So try stores until the part that is left
+        // has some.
         for count in 100..<130 where pages <= 30 {
             store = try ToolStore()
             let lines = LiveDumpTests.lines(1...count, bytes: 6000)

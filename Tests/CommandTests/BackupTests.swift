@@ -57,8 +57,10 @@ import Testing
         let backup = store.directory.appending("backup")
         try #require(try store.run("backup", "--to", backup).status == 0)
         let before = try digest(backup)
-        for verb in [["append", backup, "--region", "eu"], ["ack", backup, "--region", "eu", "--through", "400"]] {
-            let refused = try Tool.run(verb, input: ToolStore.lines(900...900))
+        for subcommand in [
+            ["append", backup, "--region", "eu"], ["ack", backup, "--region", "eu", "--through", "400"],
+        ] {
+            let refused = try Tool.run(subcommand, input: ToolStore.lines(900...900))
             #expect(refused.status == 1)
             #expect(refused.errorOutput.contains("holdfast restore \(backup) --to"))
         }
@@ -172,7 +174,10 @@ import Testing
         #expect(!FileManager.default.fileExists(atPath: copy))
     }
 
-    @Test("a killed backup leaves a complete backup, or one that every verb refuses to open", arguments: [7 as UInt64])
+    @Test(
+        "a killed backup leaves a complete backup, or one that every subcommand refuses to open",
+        arguments: [7 as UInt64]
+    )
     func killed(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         let store = try ToolStore()

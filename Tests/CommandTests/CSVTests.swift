@@ -28,14 +28,14 @@ import Testing
             "region limits",
         ]
     )
-    func tables(verb: String) throws {
+    func tables(subcommand: String) throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...900))
         try store.run("park", "--region", "eu", "--position", "3", "--yes")
-        let lines = try store.run(verb, "--format", "csv").lines.map { $0.replacing(/"[^"]*"/, with: "") }
+        let lines = try store.run(subcommand, "--format", "csv").lines.map { $0.replacing(/"[^"]*"/, with: "") }
         #expect(lines.count > 1 && Set(lines.map { $0.count { $0 == "," } }).count == 1, "\(lines)")
         #expect(lines[0].contains(",") && !lines[0].hasPrefix("{"))
         // Sizes are numbers of bytes, so that a spreadsheet can add them up.
-        if verb != "doctor" { #expect(!lines.joined().contains(/[0-9] KiB,/), "\(lines)") }
+        if subcommand != "doctor" { #expect(!lines.joined().contains(/[0-9] KiB,/), "\(lines)") }
     }
 }

@@ -26,7 +26,7 @@ import Testing
     @Test("every command in a message contains the path of the store") func paths() throws {
         let commands = try Self.commands()
         #expect(commands.count > 8)
-        // Only a replica's log contains this one, and no verb of the tool prints it.
+        // Only a replica's log contains this one, and no subcommand of the tool prints it.
         for command in commands where command != "'holdfast diff'" {
             // The code that makes the message inserts the path.
             if command.contains(#"\(path)"#) { continue }
@@ -52,19 +52,19 @@ import Testing
                 try transaction.put(Key.text(name), value.span, in: table)
             }
         }
-        let verbs = [
+        let subcommands = [
             "append --region eu", "queues", "info", "records", "get --region eu --position 1", "digest", "dump",
             "check",
             "check --level full", "history", "snapshot", "doctor", "region status", "drain --region eu", "dlq list",
             "ack --region eu --through 1", "compact --in-place", "backup --to \(store.path)-b", "lost", "upgrade",
         ]
-        for verb in verbs {
-            var words = verb.split(separator: " ").map(String.init)
+        for subcommand in subcommands {
+            var words = subcommand.split(separator: " ").map(String.init)
             words.insert(store.path, at: ["region", "dlq"].contains(words[0]) ? 2 : 1)
             let outcome = try Tool.run(words, input: "")
             let said = outcome.output + outcome.errorOutput
-            #expect(!said.contains(#/\b(STORE|NEW|REGION)\b/#), "\(verb): \(said)")
-            #expect(!said.contains("holdfast check --level"), "\(verb): \(said)")
+            #expect(!said.contains(#/\b(STORE|NEW|REGION)\b/#), "\(subcommand): \(said)")
+            #expect(!said.contains("holdfast check --level"), "\(subcommand): \(said)")
         }
     }
 

@@ -82,7 +82,7 @@ import Testing
         #expect(
             try store.run("get", "--region", "eu", "--position", "2440", "--values", "utf8").output.contains("3040")
         )
-        // Each verb that rewrites a store must keep the dictionary.
+        // Each subcommand that rewrites a store must keep the dictionary.
         let entries = try store.run("dump", "--entries-only").output
         let places = ["loaded", "backup", "restored", "copied"].map { store.directory.appending($0) }
         #expect(try Tool.run(["load", places[0]], input: try store.run("dump").output).status == 0)

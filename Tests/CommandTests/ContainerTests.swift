@@ -21,7 +21,7 @@ import Testing
         .enabled(if: refusal == nil, "\(refusal ?? "")"),
         arguments: ["backup --to", "compact --to"]
     )
-    func reads(verb: String) throws {
+    func reads(subcommand: String) throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", "--batch", "10", input: ToolStore.lines(1...100))
         let next = store.directory.appending("next")
@@ -36,7 +36,7 @@ import Testing
         try service.run()
         // Opening a pipe for writing waits for its reader.
         let pipe = try #require(FileHandle(forWritingAtPath: next))
-        let words = verb.split(separator: " ").map(String.init)
+        let words = subcommand.split(separator: " ").map(String.init)
         let copy = store.directory.appending("copy")
         let copied = try Tool.run(
             Self.isolated + [Tool.path(), words[0], store.path, words[1], copy],

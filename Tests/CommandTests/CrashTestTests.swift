@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The verb crashtest", .throttled) struct CrashTestTests {
+@Suite("The subcommand crashtest", .throttled) struct CrashTestTests {
     private struct Summary: Decodable {
         struct Violation: Decodable {
             var kind: String
@@ -71,9 +71,11 @@ import Testing
         }
         let directory = try TemporaryDirectory()
         let script = Tool.source("Tests/CommandTests/Scripts/watch_terminal.py").path
-        let verb = ["crashtest", directory.appending("crashtest"), "--seconds", "2", "--rounds", "1000", "--seed", "3"]
+        let subcommand = [
+            "crashtest", directory.appending("crashtest"), "--seconds", "2", "--rounds", "1000", "--seed", "3",
+        ]
         let outcome = try Tool.run(
-            [Tool.python, script, "none", Tool.path()] + verb,
+            [Tool.python, script, "none", Tool.path()] + subcommand,
             program: "/usr/bin/env",
             environment: ["TERM": "xterm", "LC_ALL": "C.UTF-8", "NO_COLOR": "1"]
         )

@@ -48,12 +48,12 @@ import Testing
             ["region", "pause", "eu"], ["region", "fail", "us"], ["region", "limits", "eu", "--entries", "50"],
         ]
     )
-    func changes(verb: [String]) throws {
+    func changes(subcommand: [String]) throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...10))
         let before = try digest(store.path)
-        let words = verb[0] == "region" ? Array(verb.prefix(2)) : Array(verb.prefix(1))
-        let arguments = words + [store.path] + verb.dropFirst(words.count)
+        let words = subcommand[0] == "region" ? Array(subcommand.prefix(2)) : Array(subcommand.prefix(1))
+        let arguments = words + [store.path] + subcommand.dropFirst(words.count)
         #expect(try Tool.run(arguments, input: ToolStore.lines(11...11)).status == 0)
         #expect(try digest(store.path) != before)
     }

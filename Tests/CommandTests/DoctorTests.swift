@@ -132,9 +132,9 @@ import Testing
             try #require(unsafe chown(path, 1_000_620_000, 0) == 0)
             try #require(unsafe chmod(path, path == store.path ? 0o2775 : 0o664) == 0)
         }
-        func asService(_ verb: String..., input: String? = nil) throws -> Tool.Outcome {
+        func asService(_ subcommand: String..., input: String? = nil) throws -> Tool.Outcome {
             let user = ["--reuid", "1000730000", "--regid", "0", "--clear-groups", tool]
-            return try Tool.run(user + verb, input: input, program: "/usr/bin/setpriv")
+            return try Tool.run(user + subcommand, input: input, program: "/usr/bin/setpriv")
         }
         #expect(try asService("append", store.path, "--region", "eu", input: ToolStore.lines(1...1)).status == 0)
         let found = try #require(try findings(store, "permissions").first)

@@ -127,18 +127,18 @@ import Testing
         #expect(process.terminationStatus == 0)
     }
 
-    @Test("append can read the entries that other verbs print, in each JSON format") func printed() throws {
+    @Test("append can read the entries that other subcommands print, in each JSON format") func printed() throws {
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
         for format in ["json", "jsonl"] {
-            for verb in ["records", "get --region eu --position 1", "dump --entries-only"]
-            where format == "jsonl" || !verb.hasPrefix("dump") {
-                let words = verb.split(separator: " ").map(String.init)
+            for subcommand in ["records", "get --region eu --position 1", "dump --entries-only"]
+            where format == "jsonl" || !subcommand.hasPrefix("dump") {
+                let words = subcommand.split(separator: " ").map(String.init)
                 let values = words[0] == "dump" ? [] : ["--values", "base64", "--format", format]
                 let printed = try Tool.run([words[0], store.path] + words.dropFirst() + values)
-                try #require(printed.status == 0, "\(verb): \(printed.errorOutput)")
+                try #require(printed.status == 0, "\(subcommand): \(printed.errorOutput)")
                 let again = try store.run("append", "--region", "eu", "--format", "jsonl", input: printed.output)
-                #expect(again.status == 0, "\(verb): \(again.errorOutput)")
-                #expect(try object(again.lines.first ?? "")?["accepted"] as? Int == 0, "\(verb)")
+                #expect(again.status == 0, "\(subcommand): \(again.errorOutput)")
+                #expect(try object(again.lines.first ?? "")?["accepted"] as? Int == 0, "\(subcommand)")
             }
         }
     }

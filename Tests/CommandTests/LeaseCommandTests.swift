@@ -31,14 +31,14 @@ import Testing
     }
 
     @Test("each copy of a store has its leases", arguments: ["compact", "restore", "recover", "dump"]) func copies(
-        verb: String
+        subcommand: String
     ) throws {
         let store = try ToolStore("--lease", "2s")
         let copy = ToolStore(store.directory.appending("copy"), in: store.directory)
         let outcome =
-            verb == "dump"
+            subcommand == "dump"
             ? try copy.run("load", input: try store.run("dump").output)
-            : try Tool.run([verb, store.path, "--to", copy.path] + (verb == "restore" ? ["--yes"] : []))
+            : try Tool.run([subcommand, store.path, "--to", copy.path] + (subcommand == "restore" ? ["--yes"] : []))
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(try copy.run("region lease").output.contains(#""leaseMs":2000"#))
         #expect(try copy.run("check", "--level", "full").status == 0)

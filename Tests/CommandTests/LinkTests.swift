@@ -49,23 +49,23 @@ import Testing
     }
 
     @Test(
-        "the error names the process's limit on file sizes, also for verbs that free space",
+        "the error names the process's limit on file sizes, also for subcommands that free space",
         arguments: ["ack", "drain", "pause"]
     )
-    func fileSize(verb: String) throws {
+    func fileSize(subcommand: String) throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...3000))
         let words: [String: String] = [
             "ack": "ack \"$1\" --region eu --through 2000", "drain": "drain \"$1\" --region eu",
             "pause": "region pause \"$1\" eu",
         ]
-        let script = "ulimit -f 40; exec \"$0\" \(try #require(words[verb]))"
+        let script = "ulimit -f 40; exec \"$0\" \(try #require(words[subcommand]))"
         let refused = try Tool.run(["-c", script, Tool.path(), store.path], program: "/bin/bash")
         #expect(refused.status == 1, "\(refused.errorOutput)")
         #expect(refused.errorOutput.contains("the process's limit on the size of files"), "\(refused.errorOutput)")
         #expect(!refused.errorOutput.contains("disk is full"), "\(refused.errorOutput)")
         // A drain may print entries before it fails, but they stay queued.
-        #expect(refused.output.isEmpty || verb == "drain")
+        #expect(refused.output.isEmpty || subcommand == "drain")
         #expect(try store.statistics("eu")["entries"] as? Int == 3000)
     }
 }

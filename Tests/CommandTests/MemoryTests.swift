@@ -5,7 +5,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("Memory use of verbs", .serialized, .throttled) struct MemoryTests {
+@Suite("Memory use of subcommands", .serialized, .throttled) struct MemoryTests {
     private let region: RegionID = "eu"
 
     /// Runs the tool with a limit of `kibibytes` on its data segment.
@@ -56,7 +56,8 @@ import Testing
         #expect(try Tool.run(["check", copy, "--level", "full"]).status == 0)
     }
 
-    @Test("a key with the highest possible dictionary number crashes no verb") func lastDictionary() async throws {
+    @Test("a key with the highest possible dictionary number crashes no subcommand") func lastDictionary() async throws
+    {
         let made = try ToolStore()
         try made.run("append", "--region", "eu", input: ToolStore.lines(1...400))
         let store = try await open(made.path)

@@ -9,31 +9,32 @@ import Testing
 
 @Suite("Missing blocks", .throttled) struct MissingTests {
     @Test(
-        "every verb that lists entries reports a missing block, and prints the remaining entries",
+        "every subcommand that lists entries reports a missing block, and prints the remaining entries",
         arguments: [[1], [1, 11], [51], [91], [1, 51, 91]] as [[UInt64]]
     )
     func told(blocks: [UInt64]) throws {
         let store = try ToolStore.ofBlocks()
         try store.remove(blocks, of: "eu")
         let first = blocks == [1, 11] ? "1 to 20" : "\(blocks[0]) to \(blocks[0] + 9)"
-        for verb in [
+        for subcommand in [
             ["dump"], ["dump", "--entries-only"], ["dump", "--consistent"], ["records"], ["records", "--region", "eu"],
             ["records", "--reverse"], ["records", "--from", "\(blocks[0])", "--to", "\(blocks[0] + 4)"],
         ] {
-            let outcome = try Tool.run([verb[0], store.path] + verb.dropFirst())
-            #expect(outcome.status == 65, "\(verb)")
-            let isBackward = verb.contains("--reverse") && blocks.count == 3
-            let cut = verb.contains("--to") ? "\(blocks[0]) to \(blocks[0] + 4)" : isBackward ? "91 to 100" : first
+            let outcome = try Tool.run([subcommand[0], store.path] + subcommand.dropFirst())
+            #expect(outcome.status == 65, "\(subcommand)")
+            let isBackward = subcommand.contains("--reverse") && blocks.count == 3
+            let cut =
+                subcommand.contains("--to") ? "\(blocks[0]) to \(blocks[0] + 4)" : isBackward ? "91 to 100" : first
             #expect(
                 outcome.errorOutput.contains("eu") && outcome.errorOutput.contains(cut),
-                "\(verb): \(outcome.errorOutput)"
+                "\(subcommand): \(outcome.errorOutput)"
             )
             let entries = outcome.lines.filter { $0.contains(#""sequence""#) }
             let whole = 100 - blocks.count * 10
-            switch verb {
+            switch subcommand {
             case ["records"], ["records", "--reverse"]: #expect(entries.count == 100 + whole)
             case ["records", "--region", "eu"]: #expect(entries.count == whole)
-            case _ where verb[0] == "dump": #expect(entries.count == 100 + Int(blocks[0]) - 1)
+            case _ where subcommand[0] == "dump": #expect(entries.count == 100 + Int(blocks[0]) - 1)
             default: #expect(entries.count == 5 && entries.allSatisfy { $0.contains(#""region":"ap""#) })
             }
         }

@@ -7,7 +7,9 @@ import TestSupport
 import Testing
 
 @Suite("A region's row that is older than its queue", .throttled) struct OldRowTests {
-    @Test("every verb that relies on an outdated region row reports it, and prints the entries that the row covers")
+    @Test(
+        "every subcommand that relies on an outdated region row reports it, and prints the entries that the row covers"
+    )
     func told() throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", "--batch", "3", input: ToolStore.lines(1...3))
@@ -19,18 +21,18 @@ import Testing
             let value = Row.seal(old.encoded(), key: key, in: .regions)
             try transaction.put(key, value.span, in: regions)
         }
-        for verb in [
+        for subcommand in [
             ["dump"], ["dump", "--entries-only"], ["dump", "--consistent"], ["records"], ["records", "--reverse"],
             ["records", "--region", "eu", "--to", "2"], ["queues"],
         ] {
-            let outcome = try Tool.run([verb[0], store.path] + verb.dropFirst())
-            #expect(outcome.status == 65, "\(verb)")
+            let outcome = try Tool.run([subcommand[0], store.path] + subcommand.dropFirst())
+            #expect(outcome.status == 65, "\(subcommand)")
             #expect(
                 outcome.errorOutput.contains("eu") && outcome.errorOutput.contains("position 4"),
-                "\(verb): \(outcome.errorOutput)"
+                "\(subcommand): \(outcome.errorOutput)"
             )
             let count = outcome.lines.count { $0.contains(#""sequence""#) }
-            #expect(count == (verb == ["queues"] ? 0 : verb.last == "2" ? 2 : 3), "\(verb)")
+            #expect(count == (subcommand == ["queues"] ? 0 : subcommand.last == "2" ? 2 : 3), "\(subcommand)")
         }
         #expect(try store.run("queues").lines.count == 3)
         let got = try store.run("get", "--region", "eu", "--position", "9")

@@ -57,7 +57,7 @@ import Testing
             )
     }
 
-    @Test("a verb that needs a closed store names a way that works beside the service") func closed() throws {
+    @Test("a subcommand that needs a closed store names a way that works beside the service") func closed() throws {
         let store = try ToolStore()
         let service = try Service(opening: store.path)
         let ways = [
@@ -65,9 +65,9 @@ import Testing
             ("digest", [], "holdfast queues"), ("dump", ["--consistent"], "without --consistent"),
             ("upgrade", [], "holdfast info"),
         ]
-        for (verb, more, way) in ways {
-            let outcome = try Tool.run([verb, store.path] + more + ["--wait", "0s"])
-            #expect(outcome.status == 75 && outcome.errorOutput.contains(way), "\(verb): \(outcome.errorOutput)")
+        for (subcommand, more, way) in ways {
+            let outcome = try Tool.run([subcommand, store.path] + more + ["--wait", "0s"])
+            #expect(outcome.status == 75 && outcome.errorOutput.contains(way), "\(subcommand): \(outcome.errorOutput)")
         }
         #expect(try service.close())
     }

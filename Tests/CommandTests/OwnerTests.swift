@@ -42,11 +42,11 @@ struct OwnerTests {
             "ack --region eu --through 1", "check --level full", "compact --in-place --yes", "upgrade", "backup --to",
         ]
     )
-    func isGiven(verb: String) throws {
+    func isGiven(subcommand: String) throws {
         for name in Self.names where name != "data.mdb" {
             try FileManager.default.removeItem(atPath: "\(store.path)/\(name)")
         }
-        var words = verb.split(separator: " ").map(String.init)
+        var words = subcommand.split(separator: " ").map(String.init)
         words.insert(store.path, at: 1)
         if words.last == "--to" { words.append(store.directory.appending("backup")) }
         let outcome = try Tool.run(words)
@@ -81,8 +81,10 @@ struct OwnerTests {
             try #require(unsafe chmod(path, mode_t(mode)) == 0)
         }
         let user = ["--reuid", "\(Self.service)", "--regid", "\(Self.service)", "--clear-groups", tool]
-        for verb in [["init", parent + "/own", "--local", "us", "--regions", "us,eu"], ["queues", parent + "/own"]] {
-            let outcome = try Tool.run(user + verb, program: "/usr/bin/setpriv")
+        for subcommand in [
+            ["init", parent + "/own", "--local", "us", "--regions", "us,eu"], ["queues", parent + "/own"],
+        ] {
+            let outcome = try Tool.run(user + subcommand, program: "/usr/bin/setpriv")
             #expect(outcome.status == 0, "\(outcome.errorOutput)")
         }
     }

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Verbs that only print a plan without --yes", .throttled) struct PlanTests {
+@Suite("Subcommands that only print a plan without --yes", .throttled) struct PlanTests {
     @Test(
         "the last line says that nothing was changed, and its command applies the plan",
         arguments: [

@@ -26,7 +26,7 @@ import Testing
         return try read.lines.map { try JSONDecoder().decode(Sample.self, from: Data($0.utf8)) }
     }
 
-    /// A store in which the counters are above 0 that a verb can raise.
+    /// A store in which the counters are above 0 that a subcommand can raise.
     private func filled() throws -> ToolStore {
         let store = try ToolStore("--limit-entries", "50", "--overflow", "dropOldest")
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...40))

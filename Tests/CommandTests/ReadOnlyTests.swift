@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 @Suite("A read-only directory", .throttled) struct ReadOnlyTests {
-    /// A store in which every read verb finds something to print.
+    /// A store in which every read subcommand finds something to print.
     private static func filled() throws -> ToolStore {
         let store = try ToolStore("--limit-entries", "50", "--overflow", "dropOldest")
         let changes = [
@@ -41,29 +41,29 @@ import Testing
     }
 
     @Test(
-        "every read verb works on a store in a read-only directory, and changes nothing in it",
+        "every read subcommand works on a store in a read-only directory, and changes nothing in it",
         arguments: [true, false]
     )
-    func readVerbs(hasLock: Bool) throws {
+    func readSubcommands(hasLock: Bool) throws {
         let store = try Self.filled()
         let other = store.directory.appending("other")
         try #require(try store.run("compact", "--to", other).status == 0)
-        let verbs = [
+        let subcommands = [
             ["info"], ["info", "--format", "table"], ["digest"], ["digest", "--format", "json"],
             ["records", "--format", "jsonl"], ["get", "--region", "eu", "--position", "40"],
             ["lost", "--format", "jsonl"], ["history", "--format", "jsonl"], ["dump"], ["dump", "--consistent"],
             ["dump", "--entries-only"], ["diff", other], ["dlq list"], ["dlq export"],
             ["check", "--level", "quick"], ["check", "--level", "full"], ["check", "--level", "deep"],
         ]
-        // The output of these verbs partly depends on the time.
+        // The output of these subcommands partly depends on the time.
         let clocked = [
             ["queues", "--format", "jsonl"], ["info", "--format", "prometheus"], ["snapshot"], ["doctor"],
             ["region status", "--format", "json"],
         ]
-        func words(_ verb: [String]) -> [String] {
-            verb[0].split(separator: " ").map(String.init) + [store.path] + verb.dropFirst()
+        func words(_ subcommand: [String]) -> [String] {
+            subcommand[0].split(separator: " ").map(String.init) + [store.path] + subcommand.dropFirst()
         }
-        let said = try verbs.map { try Tool.run(words($0)) }
+        let said = try subcommands.map { try Tool.run(words($0)) }
         // A copy can lack these files, and a read through LMDB would create them again.
         for name in ["lock.mdb"] + (hasLock ? [] : ["LOCK"]) {
             try FileManager.default.removeItem(atPath: store.path + "/" + name)
@@ -71,20 +71,20 @@ import Testing
         try Self.setWritable(false, store.path)
         defer { try? Self.setWritable(true, store.path) }
         let before = try Self.contents(store.path)
-        for (verb, said) in zip(verbs, said) {
-            let outcome = try Self.bound(words(verb))
-            #expect(outcome.status == 0 && said.status == 0, "\(verb): \(outcome.errorOutput)")
-            #expect(outcome.output == said.output, "\(verb)")
+        for (subcommand, said) in zip(subcommands, said) {
+            let outcome = try Self.bound(words(subcommand))
+            #expect(outcome.status == 0 && said.status == 0, "\(subcommand): \(outcome.errorOutput)")
+            #expect(outcome.output == said.output, "\(subcommand)")
         }
-        for verb in clocked {
-            let outcome = try Self.bound(words(verb))
-            #expect(outcome.status == 0 && !outcome.output.isEmpty, "\(verb): \(outcome.errorOutput)")
+        for subcommand in clocked {
+            let outcome = try Self.bound(words(subcommand))
+            #expect(outcome.status == 0 && !outcome.output.isEmpty, "\(subcommand): \(outcome.errorOutput)")
         }
         #expect(try Self.bound(words(["ack", "--region", "eu", "--through", "36"])).status == 77)
-        // A verb that writes a copy to another directory only reads in this one.
-        for (verb, name) in [("compact", "compacted"), ("backup", "saved")] {
-            let made = try Self.bound(words([verb, "--to", store.directory.appending(name)]))
-            #expect(made.status == 0, "\(verb): \(made.errorOutput)")
+        // A subcommand that writes a copy to another directory only reads in this one.
+        for (subcommand, name) in [("compact", "compacted"), ("backup", "saved")] {
+            let made = try Self.bound(words([subcommand, "--to", store.directory.appending(name)]))
+            #expect(made.status == 0, "\(subcommand): \(made.errorOutput)")
         }
         #expect(try Self.contents(store.path) == before)
     }

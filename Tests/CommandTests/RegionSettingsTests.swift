@@ -203,7 +203,7 @@ import Testing
 
     @Test("invalid region settings are refused, and change nothing") func usage() throws {
         let store = try ToolStore()
-        for (verb, arguments) in [
+        for (subcommand, arguments) in [
             ("limits", ["--entries", "5"]), ("limits", ["eu", "--share", "101"]), ("limits", ["mars"]),
             ("limits", ["mars", "--entries", "5"]), ("limits", ["eu", "--overflow", "drop"]),
             ("replay", []), ("replay", ["mars"]), ("replay", ["mars", "--rate", "1"]),
@@ -211,8 +211,8 @@ import Testing
             ("replay", ["eu", "--timeout", "60d"]), ("replay", ["eu", "--rate", "5000000000"]),
             ("replay", ["eu", "--exhausted", "skip"]), ("replay", ["eu", "--batch-bytes", "none"]),
         ] {
-            let outcome = try Tool.run(["region", verb, store.path] + arguments)
-            #expect(outcome.status == 64, "\(verb) \(arguments): \(outcome.errorOutput)")
+            let outcome = try Tool.run(["region", subcommand, store.path] + arguments)
+            #expect(outcome.status == 64, "\(subcommand) \(arguments): \(outcome.errorOutput)")
         }
         try store.run("region limits", "eu", "--share", "70")
         let share = try store.run("region limits", "ap", "--share", "40")

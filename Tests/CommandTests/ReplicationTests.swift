@@ -59,15 +59,18 @@ struct ReplicationTests {
             try await d.us.submit("a")
             try await d.closeStore()
             let dump = try await run("dump STORE", d).output
-            for (verb, isStale) in [("compact", false), ("recover", true), ("load", true)] {
-                let path = d.directory.appending(verb)
+            for (subcommand, isStale) in [("compact", false), ("recover", true), ("load", true)] {
+                let path = d.directory.appending(subcommand)
                 let made = try await beside {
-                    try Tool.run(verb == "load" ? [verb, path] : [verb, d.path, "--to", path], input: dump)
+                    try Tool.run(
+                        subcommand == "load" ? [subcommand, path] : [subcommand, d.path, "--to", path],
+                        input: dump
+                    )
                 }
-                #expect(made.status == 0, "\(verb): \(made.errorOutput)")
+                #expect(made.status == 0, "\(subcommand): \(made.errorOutput)")
                 let wal = try StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in try view.wal() }
-                #expect(wal?.isStale == isStale, "\(verb)")
-                #expect(try await Tool.runBeside(["check", path, "--level", "full"]).status == 0, "\(verb)")
+                #expect(wal?.isStale == isStale, "\(subcommand)")
+                #expect(try await Tool.runBeside(["check", path, "--level", "full"]).status == 0, "\(subcommand)")
             }
         }
     }

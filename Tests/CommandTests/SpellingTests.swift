@@ -46,10 +46,10 @@ import Testing
     }
 
     @Test("queues and history select a region, and refuse an unknown one", arguments: ["queues", "history"])
-    func region(verb: String) throws {
+    func region(subcommand: String) throws {
         let store = try ToolStore()
         for region in ["eu", "ap"] { try store.run("region pause", "--region", region) }
-        #expect(try store.rows(verb, "--region", "ap").map { $0["region"] as? String } == ["ap"])
-        #expect(try store.run(verb, "--region", "mars").status != 0)
+        #expect(try store.rows(subcommand, "--region", "ap").map { $0["region"] as? String } == ["ap"])
+        #expect(try store.run(subcommand, "--region", "mars").status != 0)
     }
 }

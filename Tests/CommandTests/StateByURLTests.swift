@@ -5,8 +5,8 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("Every verb by URL, on a node that has opened a store in each state", .throttled) struct StateByURLTests {
-    /// Starts a node, runs the tool with its URL, and kills the node; a reading verb also runs with the store's path.
+@Suite("Every subcommand by URL, on a node that has opened a store in each state", .throttled) struct StateByURLTests {
+    /// Starts a node, runs the tool with its URL, and kills the node; a read also runs with the store's path.
     ///
     /// The long `--suspect-after` keeps the node's failure detector from changing the regions' states.
     private static let script = """
@@ -22,11 +22,14 @@ import Testing
         cp -a "$store" "$directory/left"; exit $status
         """
 
-    /// The verbs that refuse a URL.
+    /// The subcommands that refuse a URL.
     private static let needFiles = ["check", "compact", "restore", "load", "replay", "drain", "crashtest", "diff"]
 
-    @Test("each verb does the same as with a path", arguments: StoreSetup.all.filter { $0.testDescription != "in use" })
-    func verbs(state: StoreSetup) throws {
+    @Test(
+        "each subcommand does the same as with a path",
+        arguments: StoreSetup.all.filter { $0.testDescription != "in use" }
+    )
+    func subcommands(state: StoreSetup) throws {
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
         if case .files(let make) = state.making {
             try make(directory.appending("store"))

@@ -3,30 +3,33 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Every verb on every state of a store", .throttled) struct StateTests {
+@Suite("Every subcommand on every state of a store", .throttled) struct StateTests {
     /// A command in the tool's description of itself.
     private struct Command: Decodable {
         let commandName: String
         let subcommands: [Command]?
 
-        var verbs: [String] {
+        var paths: [String] {
             guard let subcommands, !subcommands.isEmpty else { return [commandName] }
-            return subcommands.flatMap(\.verbs).map { "\(commandName) \($0)" }
+            return subcommands.flatMap(\.paths).map { "\(commandName) \($0)" }
         }
     }
     private struct Description: Decodable { let command: Command }
 
-    @Test("the table has every verb of the tool") func complete() throws {
+    @Test("the table has every subcommand of the tool") func complete() throws {
         let description = try Tool.run(["--experimental-dump-help"]).output
-        let verbs = try JSONDecoder().decode(Description.self, from: Data(description.utf8)).command.verbs
+        let subcommands = try JSONDecoder().decode(Description.self, from: Data(description.utf8)).command.paths
         let used = SubcommandUse.all.flatMap { $0.command.components(separatedBy: " | ") }.map { "holdfast \($0) " }
-        for verb in verbs where verb != "holdfast help" {
-            #expect(used.contains { $0.hasPrefix("\(verb) ") }, "the table of SubcommandUse lacks '\(verb)'")
+        for subcommand in subcommands where subcommand != "holdfast help" {
+            #expect(
+                used.contains { $0.hasPrefix("\(subcommand) ") },
+                "the table of SubcommandUse lacks '\(subcommand)'"
+            )
         }
     }
 
-    @Test("each verb does what it must to a store, whatever its state", arguments: StoreSetup.all)
-    func verbs(state: StoreSetup) throws {
+    @Test("each subcommand does what it must to a store, whatever its state", arguments: StoreSetup.all)
+    func subcommands(state: StoreSetup) throws {
         if case .onFullDisk = state.making, let refusal = MountedDisk.tmpfs.refusal {
             return print("a full disk needs a mount of its own: \(refusal)")
         }
@@ -39,7 +42,7 @@ import Testing
             facts = found
         }
         try state.content.make(directory.appending("equal"))
-        // The states take turns, so that a quick run still uses each verb on a quarter of them.
+        // The states take turns, so that a quick run still uses each subcommand on a quarter of them.
         let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })
         for (number, use) in Rounds.sample(SubcommandUse.all, step: 4, offset: turn).enumerated() {
             let place = directory.appending("\(number)")

@@ -43,8 +43,8 @@ import Testing
     func filters(words: String, count: Int) throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: Self.lines)
-        func run(_ verb: String) throws -> Tool.Outcome {
-            try Tool.run("\(verb) \(store.path) --region eu \(words)".split(separator: " ").map(String.init))
+        func run(_ subcommand: String) throws -> Tool.Outcome {
+            try Tool.run("\(subcommand) \(store.path) --region eu \(words)".split(separator: " ").map(String.init))
         }
         #expect(try run("records").lines.count == count)
         #expect(try object(run("stats").lines[0])?["entries"] as? Int == count)

@@ -1,11 +1,11 @@
 import Foundation
 import HoldfastTesting
+import Platform
 import StoreTools
-import Synchronization
 import TestSupport
 import Testing
 
-/// One use of a verb on a store in one state.
+/// One use of a subcommand on a store in one state.
 struct SubcommandCell {
     let state: StoreSetup
     let use: SubcommandUse
@@ -23,7 +23,7 @@ struct SubcommandCell {
     private var new: String { directory + "/new" }
     private var equal: String { states + "/equal" }
 
-    /// Runs the verb, and compares its results with those that it must have.
+    /// Runs the subcommand, and compares its results with those that it must have.
     func check() throws {
         try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: false)
         defer { try? FileManager.default.removeItem(atPath: directory) }
@@ -62,7 +62,7 @@ struct SubcommandCell {
         }
     }
 
-    /// The exit code if the verb must be refused in this state.
+    /// The exit code if the subcommand must be refused in this state.
     private var refusal: Int32? {
         switch state.making {
         case .inUse where use.needsClosed: 75
@@ -77,7 +77,7 @@ struct SubcommandCell {
         #expect(try StoreCheck.run(path, level: .full).isClean, comment)
     }
 
-    /// Checks that the verb has left the data file and the journal as they were.
+    /// Checks that the subcommand has left the data file and the journal as they were.
     private func expectSameFiles() throws {
         for name in try FileManager.default.contentsOfDirectory(atPath: original)
         where name == "data.mdb" || name.hasPrefix("journal.") {
@@ -123,5 +123,5 @@ struct SubcommandCell {
         return outcome
     }
 
-    private static let references = Mutex<[String: Tool.Outcome]>([:])
+    private static let references = Lock<[String: Tool.Outcome]>([:])
 }

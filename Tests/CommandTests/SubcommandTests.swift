@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Verbs of the tool", .throttled) struct SubcommandTests {
+@Suite("Subcommands of the tool", .throttled) struct SubcommandTests {
     @Test("the exit code says what kind of failure it was") func exitCodes() throws {
         let store = try ToolStore()
         let missing = store.directory.appending("nope")
@@ -119,15 +119,15 @@ import Testing
         #expect((record["sequence"] as? NSNumber)?.uint64Value == .max)
     }
 
-    @Test("no verb prints a payload unless asked to") func payloads() throws {
+    @Test("no subcommand prints a payload unless asked to") func payloads() throws {
         let store = try ToolStore()
         let secret = #"{"origin":"us","incarnation":0,"sequence":1,"key":"k","value":"s3cret"}"# + "\n"
         try store.run("append", "--region", "eu", input: secret)
-        for verb in [["records"], ["queues"], ["info"], ["history"], ["snapshot"], ["doctor"], ["check"]] {
-            for format in ["table", "json"] where verb != ["snapshot"] {
-                let outcome = try Tool.run(verb + [store.path, "--format", format])
-                #expect(!(outcome.output + outcome.errorOutput).contains("s3cret"), "\(verb)")
-                #expect(!outcome.output.contains(Data("s3cret".utf8).base64EncodedString()), "\(verb)")
+        for subcommand in [["records"], ["queues"], ["info"], ["history"], ["snapshot"], ["doctor"], ["check"]] {
+            for format in ["table", "json"] where subcommand != ["snapshot"] {
+                let outcome = try Tool.run(subcommand + [store.path, "--format", format])
+                #expect(!(outcome.output + outcome.errorOutput).contains("s3cret"), "\(subcommand)")
+                #expect(!outcome.output.contains(Data("s3cret".utf8).base64EncodedString()), "\(subcommand)")
             }
         }
         #expect(try store.run("records", "--values", "utf8").output.contains("s3cret"))
@@ -157,15 +157,15 @@ import Testing
                 && !line.contains(#""table":"superblock""#)
         }
         #expect(again.split(separator: "\n").filter(isSame) == dump.split(separator: "\n").filter(isSame))
-        for verb in ["queues", "snapshot"] {
-            var (before, after) = (try store.run(verb).output, try Tool.run([verb, copy]).output)
+        for subcommand in ["queues", "snapshot"] {
+            var (before, after) = (try store.run(subcommand).output, try Tool.run([subcommand, copy]).output)
             // Leave out values that depend on the current time or on the new blocks.
             for key in ["oldestMs", "storedBytes", "uuid"] {
                 let pattern = try Regex("\"\(key)\":[^,}]*")
                 before.replace(pattern, with: "")
                 after.replace(pattern, with: "")
             }
-            #expect(before == after, "\(verb)")
+            #expect(before == after, "\(subcommand)")
         }
         #expect(try Tool.run(["check", copy, "--level", "full"]).status == 0)
         let more = try Tool.run(["append", copy, "--region", "eu", "--print-acks"], input: ToolStore.lines(600...601))
@@ -252,26 +252,28 @@ import Testing
         #expect(try store.run("check", "--level", "full").status == 0)
     }
 
-    @Test("the help of each verb has an example, and the shell completions contain the verbs") func help() throws {
-        let verbs = [
+    @Test("the help of each subcommand has an example, and the shell completions contain the subcommands") func help()
+        throws
+    {
+        let subcommands = [
             "init", "append", "info", "queues", "records", "get", "lost", "diff", "drain", "ack", "dump", "load",
             "check", "compact", "backup", "restore", "recover", "region", "history", "doctor", "version", "replay",
             "dlq",
         ]
-        // The first help screen and the completions leave out these verbs.
+        // The first help screen and the completions leave out these subcommands.
         let rare = ["digest", "simulate", "snapshot", "upgrade"]
         let screen = try Tool.run(["--help"]).lines
-        for verb in verbs { #expect(screen.contains { $0.hasPrefix("  \(verb) ") }, "\(verb)") }
-        for verb in rare { #expect(!screen.contains { $0.hasPrefix("  \(verb) ") }, "\(verb)") }
-        for verb in verbs + rare {
-            let help = try Tool.run(["help", verb])
+        for subcommand in subcommands { #expect(screen.contains { $0.hasPrefix("  \(subcommand) ") }, "\(subcommand)") }
+        for subcommand in rare { #expect(!screen.contains { $0.hasPrefix("  \(subcommand) ") }, "\(subcommand)") }
+        for subcommand in subcommands + rare {
+            let help = try Tool.run(["help", subcommand])
             #expect(help.status == 0)
-            #expect(help.output.contains("holdfast \(verb)"), "\(verb)")
-            #expect(help.output.contains("xample"), "\(verb)")
+            #expect(help.output.contains("holdfast \(subcommand)"), "\(subcommand)")
+            #expect(help.output.contains("xample"), "\(subcommand)")
         }
         for shell in ["bash", "zsh", "fish"] {
             let script = try Tool.run(["--generate-completion-script", shell]).output
-            for verb in verbs { #expect(script.contains(verb), "\(shell), \(verb)") }
+            for subcommand in subcommands { #expect(script.contains(subcommand), "\(shell), \(subcommand)") }
         }
     }
 }

@@ -1,4 +1,4 @@
-/// A use of one of the tool's verbs, and what it must do to a store in any state.
+/// A use of one of the tool's subcommands, and what it must do to a store in any state.
 struct SubcommandUse: Sendable {
     enum Kind: Sendable {
         /// Prints the same as for an equal closed store, and changes nothing.
@@ -14,17 +14,17 @@ struct SubcommandUse: Sendable {
     /// STORE is the path of the store, EQUAL that of an equal closed store, and NEW that of no store.
     let command: String
     let kind: Kind
-    /// Whether the verb is refused while a process has the store open.
+    /// Whether the subcommand is refused while a process has the store open.
     var needsClosed = false
-    /// Whether the verb fails if the store's disk has no room.
+    /// Whether the subcommand fails if the store's disk has no room.
     var needsRoom = false
     var input: String?
-    /// Does to the facts of a store what the verb must do to the store.
+    /// Does to the facts of a store what the subcommand must do to the store.
     var effect: Effect = { _ in }
 
     typealias Effect = @Sendable (inout StoreFacts) throws(Refusal) -> Void
 
-    /// The verb must change nothing, and end with this exit code.
+    /// The subcommand must change nothing, and end with this exit code.
     struct Refusal: Error { let status: Int32 }
 
     /// The output without members that depend on the time, on the path, on the process that has the store open, or on
@@ -61,7 +61,7 @@ struct SubcommandUse: Sendable {
             ),
         ]
 
-    /// Without this option, a verb waits for the process that has the store open.
+    /// Without this option, a subcommand waits for the process that has the store open.
     private static let noWait = " --wait 0s"
 
     private static let copying = [
@@ -72,7 +72,7 @@ struct SubcommandUse: Sendable {
         SubcommandUse(command: "recover STORE --to NEW" + noWait, kind: .copies, needsClosed: true),
     ]
 
-    /// Verbs that need a directory without a store.
+    /// Subcommands that need a directory without a store.
     private static let refusing = [
         SubcommandUse(
             command: "load STORE",
@@ -86,7 +86,7 @@ struct SubcommandUse: Sendable {
     private static let isTaken: Effect = { _ throws(Refusal) in throw Refusal(status: 73) }
 }
 
-// MARK: Verbs that change the store
+// MARK: Subcommands that change the store
 
 extension SubcommandUse {
     private static func changes(

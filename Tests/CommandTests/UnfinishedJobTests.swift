@@ -29,8 +29,8 @@ import ToolOptions
 
     @Test("a second value of an option is served or refused") func repeated() throws {
         let store = try ToolStore()
-        for verb in ["lost", "drain"] {
-            let outcome = try store.run(verb, "--region", "eu", "--region=ap")
+        for subcommand in ["lost", "drain"] {
+            let outcome = try store.run(subcommand, "--region", "eu", "--region=ap")
             #expect(
                 outcome.status == 64 && outcome.errorOutput.contains("--region is given more than once"),
                 "\(outcome.errorOutput)"

@@ -4,8 +4,8 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A verb that finds the store in use", .throttled) struct WaitTests {
-    @Test("many waiting verbs all get their turn") func many() throws {
+@Suite("A subcommand that finds the store in use", .throttled) struct WaitTests {
+    @Test("many waiting subcommands all get their turn") func many() throws {
         let store = try ToolStore()
         let count = 24
         let processes = try (1...count).map { number in
@@ -23,16 +23,16 @@ import Testing
     }
 
     @Test(
-        "a waiting verb names the process that has the store open, and continues when that process closes it",
+        "a waiting subcommand names the process that has the store open, and continues when that process closes it",
         arguments: [
             ["ack", "--region", "eu", "--through", "1"], ["compact", "--in-place", "--yes"], ["digest"], ["upgrade"],
         ]
     )
-    func tells(verb: [String]) throws {
+    func tells(subcommand: [String]) throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...1))
         let holder = try Service(holding: store.path)
-        let waiting = Tool.process([verb[0], store.path] + verb[1...] + ["--wait", "5min"])
+        let waiting = Tool.process([subcommand[0], store.path] + subcommand[1...] + ["--wait", "5min"])
         let errorOutput = Pipe()
         waiting.standardOutput = FileHandle.nullDevice
         waiting.standardError = errorOutput
@@ -44,7 +44,7 @@ import Testing
         #expect(waiting.terminationStatus == 0)
     }
 
-    @Test("a verb that may not wait is refused at once, or after its time, and names the store's owner")
+    @Test("a subcommand that may not wait is refused at once, or after its time, and names the store's owner")
     func refused() throws {
         let store = try ToolStore()
         let holder = try Service(holding: store.path)
@@ -56,14 +56,14 @@ import Testing
         #expect(try holder.close())
     }
 
-    @Test("a signal ends a waiting verb at once", arguments: [SIGINT, SIGTERM]) func signal(number: CInt) throws {
+    @Test("a signal ends a waiting subcommand at once", arguments: [SIGINT, SIGTERM]) func signal(number: CInt) throws {
         let store = try ToolStore()
         let holder = try Service(holding: store.path)
         let waiting = Tool.process(["ack", store.path, "--region", "eu", "--through", "1", "--wait", "1h"])
         let errorOutput = Pipe()
         waiting.standardError = errorOutput
         try waiting.run()
-        // The message shows that the verb is waiting.
+        // The message shows that the subcommand is waiting.
         _ = errorOutput.fileHandleForReading.availableData
         kill(waiting.processIdentifier, number)
         #expect(waiting.terminationReason == .uncaughtSignal && waiting.terminationStatus == number)

@@ -53,14 +53,16 @@ import Testing
         }
     }
 
-    @Test("with one flipped bit, every verb, a recovery and a service give the right result or an error")
+    @Test("with one flipped bit, every subcommand, a recovery and a service give the right result or an error")
     func flips() throws {
         try run("bit rot, flips", Self.count("HOLDFAST_ROT_FLIPS", 4)) { subject, _, random in
             Self.flip(RotSubject.dataFile, of: subject, &random)
         }
     }
 
-    @Test("with one flipped bit in the files of a crashed store, verbs, recoveries and services are right or report it")
+    @Test(
+        "with one flipped bit in the files of a crashed store, subcommands, recoveries and services are right or report it"
+    )
     func crashedFlips() throws {
         try run("bit rot, crashed", Self.count("HOLDFAST_ROT_FLIPS", 4), isCrashed: true) { subject, _, random in
             try Self.flip(
@@ -89,7 +91,9 @@ import Testing
         return nil
     }
 
-    @Test("with one flipped bit in LMDB's own structures, all verbs, recoveries and services are right or report it")
+    @Test(
+        "with one flipped bit in LMDB's own structures, all subcommands, recoveries and services are right or report it"
+    )
     func structure() throws {
         try run("bit rot, structure", Self.count("HOLDFAST_ROT_STRUCTURE", 1)) { subject, _, random in
             let path = try subject.write(subject.bytes)
@@ -105,7 +109,7 @@ import Testing
         }
     }
 
-    @Test("with two values exchanged, every verb gives the right result or an error") func swaps() throws {
+    @Test("with two values exchanged, every subcommand gives the right result or an error") func swaps() throws {
         try run("bit rot, swaps", Self.count("HOLDFAST_ROT_SWAPS", 2), isInPlace: false) { subject, _, random in
             let path = try subject.write(subject.bytes)
             defer { try? subject.remove(path) }
@@ -142,7 +146,7 @@ import Testing
         return "\(first.table) \(first.key) and \(second.table) \(second.key) changed places"
     }
 
-    @Test("with the data file cut off at a page, every verb gives the right result or an error")
+    @Test("with the data file cut off at a page, every subcommand gives the right result or an error")
     func truncations() throws {
         try run("truncations", Self.count("HOLDFAST_ROT_PAGES", 2)) { subject, index, random in
             let pages = subject.bytes.count / 4096
@@ -153,7 +157,7 @@ import Testing
         }
     }
 
-    @Test("with a page of zeros, every verb gives the right result or an error") func zeros() throws {
+    @Test("with a page of zeros, every subcommand gives the right result or an error") func zeros() throws {
         try run("zeroed pages", Self.count("HOLDFAST_ROT_PAGES", 2)) { subject, index, random in
             let pages = subject.bytes.count / 4096
             let isAll = Self.count("HOLDFAST_ROT_PAGES", 2) > pages

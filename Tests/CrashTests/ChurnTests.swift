@@ -93,13 +93,13 @@ import Testing
             try await churn.cycle()
             if readers.count < 3, Int.random(in: 0..<4, using: &random) == 0 {
                 // The first three read pages directly; the last one stays in an LMDB transaction until it is killed.
-                let verbs = [
+                let subcommands = [
                     ["dump", churn.path], ["queues", churn.path], ["check", churn.path, "--level", "quick"],
                     ["hold", churn.path, "1"],
                 ]
-                let verb = verbs.randomElement(using: &random) ?? []
-                let isHolder = verb.first == "hold"
-                let reader = Tool.process(verb, program: isHolder ? Tool.worker : Tool.path())
+                let subcommand = subcommands.randomElement(using: &random) ?? []
+                let isHolder = subcommand.first == "hold"
+                let reader = Tool.process(subcommand, program: isHolder ? Tool.worker : Tool.path())
                 let pipe = Pipe()
                 (reader.standardOutput, reader.standardError) = (pipe, FileHandle.nullDevice)
                 try reader.run()

@@ -126,7 +126,7 @@ import Testing
         try told(path, damaged, numbers, seed)
     }
 
-    /// Checks what the verbs report after all entries were delivered.
+    /// Checks what the subcommands report after all entries were delivered.
     private func told(
         _ path: String,
         _ damaged: [UInt32: [Harm]],

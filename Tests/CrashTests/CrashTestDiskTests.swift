@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The verb crashtest, on a disk of its own", .serialized, .throttled) struct CrashTestDiskTests {
+@Suite("The subcommand crashtest, on a disk of its own", .serialized, .throttled) struct CrashTestDiskTests {
     /// Runs a script with the disk mounted at `$1`, and the tool as `$0`.
     private func run(_ disk: MountedDisk, in directory: TemporaryDirectory, _ script: String) throws -> Tool.Outcome {
         let words = ["-c", script, Tool.path(), directory.appending("disk")]

@@ -89,11 +89,11 @@ import Testing
     }
 
     @Test("backup and compact verify the pages first, and report the damaged one", arguments: ["backup", "compact"])
-    func copies(verb: String) async throws {
+    func copies(subcommand: String) async throws {
         let directory = try TemporaryDirectory()
         let path = try await store(directory)
         let page = try damageLeaf(path)
-        let outcome = try Tool.run([verb, path, "--to", directory.appending("copy")])
+        let outcome = try Tool.run([subcommand, path, "--to", directory.appending("copy")])
         #expect(outcome.status == 65, "\(outcome)")
         #expect(outcome.errorOutput.contains("page \(page)"), "\(outcome.errorOutput)")
         #expect(!FileManager.default.fileExists(atPath: directory.appending("copy")))

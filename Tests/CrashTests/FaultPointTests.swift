@@ -123,8 +123,8 @@ private struct KillTally {
         var life: UInt64 = 0
         func end(_ verifier: CrashVerifier) {
             written.add(verifier.oracle.tally)
-            tally.calls.old += verifier.settledCalls.old
-            tally.calls.new += verifier.settledCalls.new
+            tally.calls.old += verifier.interruptedCalls.old
+            tally.calls.new += verifier.interruptedCalls.new
         }
         for point in visits.keys.sorted(by: { $0.rawValue < $1.rawValue }).shuffled(using: &random) {
             // A store has several lives, each of which begins where the one before was killed.
@@ -193,7 +193,7 @@ private struct KillTally {
             let violations = try verifier.verify()
             #expect(violations == [], comment)
         }
-        let calls = verifier.settledCalls
+        let calls = verifier.interruptedCalls
         print(
             "kill points, calls of the controller: \(tally.killed) kills at \(tally.perPoint.count) points, not reached: "
                 + "\(tally.notReached), had not happened \(calls.old), had \(calls.new), seed \(seed)"

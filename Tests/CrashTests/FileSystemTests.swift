@@ -54,11 +54,11 @@ import Testing
         .enabled(if: overlayRefusal == nil, "\(overlayRefusal ?? "")")
     )
     func overlay() throws {
-        let verbs = """
+        let subcommands = """
             "$2" init "$1/whole/store" --local us --regions us,eu && echo '{"origin":"us","sequence":1,"key":"k","value":"v"}' \
             | "$2" append "$1/whole/store" --region eu --incarnation 1 && "$2" check "$1/whole/store" --level deep
             """
-        let outcome = try Self.onOverlay(directory, verbs)
+        let outcome = try Self.onOverlay(directory, subcommands)
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
         #expect(outcome.errorOutput.contains("is on overlayfs. Move it to a separate volume"))
     }

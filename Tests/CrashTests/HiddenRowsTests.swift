@@ -19,8 +19,8 @@ import Testing
 
         var testDescription: String { rawValue }
 
-        /// The verbs that must report it.
-        var verbs: [[String]] {
+        /// The subcommands that must report it.
+        var subcommands: [[String]] {
             switch self {
             case .deadLetter:
                 [
@@ -82,21 +82,21 @@ import Testing
         return path
     }
 
-    private func run(_ verb: [String], _ path: String) throws -> Tool.Outcome {
-        try Tool.run(verb[0].split(separator: " ").map(String.init) + [path] + verb.dropFirst())
+    private func run(_ subcommand: [String], _ path: String) throws -> Tool.Outcome {
+        try Tool.run(subcommand[0].split(separator: " ").map(String.init) + [path] + subcommand.dropFirst())
     }
 
     @Test("missing rows are reported when a store is opened and when it is listed", arguments: Loss.allCases)
     func told(loss: Loss) async throws {
         let directory = try TemporaryDirectory()
         let path = try store(directory)
-        for verb in loss.verbs { try #expect(run(verb, path).status == 0, "\(verb)") }
+        for subcommand in loss.subcommands { try #expect(run(subcommand, path).status == 0, "\(subcommand)") }
         try loss.happen(to: path)
-        for verb in loss.verbs {
-            let outcome = try run(verb, path)
-            #expect(outcome.status == 65, "\(verb): \(outcome)")
-            let said = outcome.errorOutput + (verb[0] == "check" ? outcome.output : "")
-            if let region = loss.region { #expect(said.contains("'\(region)'"), "\(verb): \(said)") }
+        for subcommand in loss.subcommands {
+            let outcome = try run(subcommand, path)
+            #expect(outcome.status == 65, "\(subcommand): \(outcome)")
+            let said = outcome.errorOutput + (subcommand[0] == "check" ? outcome.output : "")
+            if let region = loss.region { #expect(said.contains("'\(region)'"), "\(subcommand): \(said)") }
         }
         let error = await #expect(throws: HoldfastError.self) {
             try await RegionFailoverController.open(at: path, options: .small)

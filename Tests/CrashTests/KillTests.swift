@@ -5,7 +5,6 @@ import RegionFailover
 import ReplayFormat
 import ReplayStore
 import StoreTools
-import Synchronization
 import TestSupport
 import Testing
 

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-/// The verbs that create a store in an empty directory.
+/// The subcommands that create a store in an empty directory.
 private enum Maker: String, CaseIterable {
     case restore, copy, backup, load, recover, create
 
@@ -46,8 +46,7 @@ private struct Site {
 
     func entries(_ store: String) throws -> String { try Tool.run(["dump", store, "--entries-only"]).output }
 
-    /// Starts a verb that stops when it reads the new directory for the given time, and waits until it has stopped or
-    /// ended.
+    /// Starts a subcommand, and waits until it has stopped at the given read of the new directory, or has exited.
     func start(_ maker: Maker, _ source: String, stoppingAt count: Int) throws -> Program {
         let process = Tool.process(
             maker.arguments(source, new),
@@ -68,12 +67,12 @@ private struct Site {
 
 @Suite("Processes that create a store in one directory", .throttled) struct NewStoreTests {
     @Test(
-        "if two verbs create a store in one directory, the first to finish succeeds, and the other is refused",
+        "if two subcommands create a store in one directory, the first to finish succeeds, and the other is refused",
         arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.restore, .load, .create])
     )
     fileprivate func second(first: Maker, second: Maker) throws {
         let site = try Site()
-        // Stop the first verb when it has seen that the directory is empty, and has created nothing.
+        // Stop the first subcommand when it has seen that the directory is empty, and has created nothing.
         let waiting = try site.start(first, site.sources[0], stoppingAt: 1)
         #expect(waiting.isRunning)
         let made = try Tool.run(second.arguments(site.sources[1], site.new))
@@ -87,12 +86,12 @@ private struct Site {
     }
 
     @Test(
-        "while a verb holds a new directory, any other one is refused and changes nothing",
+        "while a subcommand holds a new directory, any other one is refused and changes nothing",
         arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.backup, .load, .recover, .create])
     )
     fileprivate func held(first: Maker, second: Maker) throws {
         let site = try Site()
-        // The verb holds the directory, and has created only LOCK.
+        // The subcommand holds the directory, and has created only LOCK.
         let holder = try site.start(first, site.sources[0], stoppingAt: 2)
         #expect(holder.isRunning)
         let refused = try Tool.run(second.arguments(site.sources[1], site.new))
@@ -109,7 +108,7 @@ private struct Site {
         if first != .backup { #expect(try Tool.run(["drain", site.new, "--region", "eu"]).status == 0) }
     }
 
-    @Test("a verb that fails removes what it created, and nothing else") func failed() throws {
+    @Test("a subcommand that fails removes what it created, and nothing else") func failed() throws {
         let site = try Site()
         let cut = site.directory.appending("cut")
         let dump = try String(contentsOfFile: site.sources[0] + ".jsonl", encoding: .utf8)
@@ -125,7 +124,7 @@ private struct Site {
         #expect(try FileManager.default.contentsOfDirectory(atPath: site.new) == [])
         #expect(!FileManager.default.fileExists(atPath: other))
         #expect(try Tool.run(["load", site.new, site.sources[0] + ".jsonl"]).status == 0)
-        // The directory has a store, so every verb is refused and changes nothing.
+        // The directory has a store, so every subcommand is refused and changes nothing.
         for maker in Maker.allCases {
             #expect(try Tool.run(maker.arguments(site.sources[1], site.new)).status == 73, "\(maker)")
         }
@@ -170,7 +169,7 @@ private struct Site {
     }
 
     @Test(
-        "every verb that writes a store reports a full disk as such, and leaves no files on it",
+        "every subcommand that writes a store reports a full disk as such, and leaves no files on it",
         .enabled(if: MountedDisk.tmpfs.refusal == nil, "needs a mount of its own"),
         arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [256, 100, 8])
     )

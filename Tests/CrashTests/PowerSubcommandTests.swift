@@ -4,8 +4,8 @@ import ReplayStore
 import TestSupport
 import Testing
 
-/// A verb that writes a complete store, or replaces an old file with a new one.
-enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
+/// A subcommand that writes a complete store, or replaces an old file with a new one.
+enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
     case compact
     case backup
     case restore
@@ -28,7 +28,7 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
     }
 }
 
-@Suite("A power loss under a verb that writes a store", .serialized, .throttled) struct PowerSubcommandTests {
+@Suite("A power loss under a subcommand that writes a store", .serialized, .throttled) struct PowerSubcommandTests {
     private static let imagesOfCut = 5
     private static let cuts = max(4, PowerTally.imagesWanted / 40)
 
@@ -84,9 +84,9 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
 
     @Test(
         "after a power loss the old store is complete, and the new one is complete or refused",
-        arguments: PowerVerb.allCases
+        arguments: PowerSubcommand.allCases
     )
-    func leavesAllOrNothing(verb: PowerVerb) async throws {
+    func leavesAllOrNothing(subcommand: PowerSubcommand) async throws {
         let seed = 20_261_123 as UInt64
         var random = SplitMix64(seed: seed)
         let recorder = try Self.recorder(seed: seed)
@@ -95,13 +95,14 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
         try Data(try Tool.run(["dump", store]).output.utf8).write(to: URL(fileURLWithPath: dump))
         let right = "digest \(try Self.digest(store)) clean"
         let before = try Disk(recorder.root)
-        let trace = try recorder.record(verb.arguments(recorder.root, dump))
+        let trace = try recorder.record(subcommand.arguments(recorder.root, dump))
         // A restored store has marks that its backup lacks.
-        let rightNew = verb == .restore ? "digest \(try Self.digest(recorder.root + (verb.made ?? ""))) clean" : right
+        let rightNew =
+            subcommand == .restore ? "digest \(try Self.digest(recorder.root + (subcommand.made ?? ""))) clean" : right
         var tally = PowerTally()
         try await Self.eachCut(trace, before, recorder, &random, &tally) { (cut, images, tally) in
             let isDone = cut == trace.events.count
-            let stores = ["/store"] + (verb.made.map { [$0] } ?? [])
+            let stores = ["/store"] + (subcommand.made.map { [$0] } ?? [])
             let looked = try Tool.run(
                 ["look"] + images.flatMap { image in stores.map { image.directory.path + $0 } },
                 program: Tool.worker
@@ -110,7 +111,7 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
             for (index, image) in images.enumerated() {
                 let lines = looked.lines[(index * stores.count)..<((index + 1) * stores.count)]
                 let place: Comment =
-                    "\(verb), seed \(seed), cut \(cut) of \(trace.events.count), image \(index), \(image.remainder): \(lines)"
+                    "\(subcommand), seed \(seed), cut \(cut) of \(trace.events.count), image \(index), \(image.remainder): \(lines)"
                 try #require(lines.first == right, place)
                 let made = lines.last ?? ""
                 let word = made.split(separator: " ").dropFirst().first.map(String.init) ?? ""
@@ -119,11 +120,16 @@ enum PowerVerb: String, CaseIterable, CustomTestStringConvertible {
                 let isRefused = made.hasPrefix("refused") && ["incomplete", "notFound", "damaged"].contains(code)
                 try #require(made == rightNew || !isDone && isRefused, place)
                 // The new store can be used, unless it is a backup.
-                guard verb != .backup, made == rightNew else { continue }
-                try #require(try await FoundStore(image.directory.path + (verb.made ?? "/store")).errors == [], place)
+                guard subcommand != .backup, made == rightNew else { continue }
+                try #require(
+                    try await FoundStore(image.directory.path + (subcommand.made ?? "/store")).errors == [],
+                    place
+                )
             }
         }
-        print("power loss under \(verb): \(tally.images) images of \(tally.cuts) cuts: \(tally.words(tally.outcomes))")
+        print(
+            "power loss under \(subcommand): \(tally.images) images of \(tally.cuts) cuts: \(tally.words(tally.outcomes))"
+        )
     }
 
     @Test("after a power loss a new replica opens, and reaches the same state by the same log")

@@ -41,12 +41,12 @@ import Testing
     private static let kept = (1...600 as ClosedRange<UInt64>).filter { !"\($0)".hasPrefix("3") }
 
     @Test("a killed removal has happened completely or not at all", arguments: ["drop", "park"]) func killed(
-        verb: String
+        subcommand: String
     ) throws {
         let directory = try TemporaryDirectory()
         try fill(directory.appending("store"))
         var outcomes: Set<[UInt64]> = []
-        let arguments = { (store: String) in [verb, store, "--region", "eu", "--key-prefix", "k3", "--yes"] }
+        let arguments = { (store: String) in [subcommand, store, "--region", "eu", "--key-prefix", "k3", "--yes"] }
         try eachKill(directory.appending("store"), arguments) {
             outcomes.insert(try sequences($0, "eu"))
         }

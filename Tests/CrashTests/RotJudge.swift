@@ -4,7 +4,7 @@ import Pages
 import ReplayFormat
 import TestSupport
 
-/// An undamaged store, with the output of every verb and of a service for it.
+/// An undamaged store, with the output of every subcommand and of a service for it.
 struct RotSubject {
     static let dataFile = "data.mdb"
 
@@ -19,8 +19,8 @@ struct RotSubject {
     /// The line that a service prints for each queued entry, by region and position.
     var entries: [String: [UInt64: String]] = [:]
     let reach: RotReach
-    /// Every image is tested with all of `verbs`, and with half of `others`.
-    private var verbs = [
+    /// Every image is tested with all of `subcommands`, and with half of `others`.
+    private var subcommands = [
         ["dump"], ["queues", "--format", "jsonl"], ["records", "--format", "jsonl"], ["lost", "--format", "jsonl"],
         ["history", "--format", "jsonl"], ["snapshot"], ["digest"], ["dlq list", "--format", "jsonl"],
     ]
@@ -59,7 +59,7 @@ struct RotSubject {
         try listen(path)
     }
 
-    /// Records the output of each verb, also of those for single entries.
+    /// Records the output of each subcommand, also of those for single entries.
     private mutating func listen(_ original: String) throws {
         others.append(["diff", original])
         // Use one region only: a process for each would take too much time.
@@ -72,10 +72,10 @@ struct RotSubject {
             others.append(["dlq export", "--region", letter[1], "--all"])
         }
         let image = try write()
-        for verb in verbs + others {
-            let outcome = try Self.run(verb, image)
-            guard outcome.status == 0 else { throw RotFailure("\(verb): \(outcome.errorOutput)") }
-            said[verb] = outcome.output
+        for subcommand in subcommands + others {
+            let outcome = try Self.run(subcommand, image)
+            guard outcome.status == 0 else { throw RotFailure("\(subcommand): \(outcome.errorOutput)") }
+            said[subcommand] = outcome.output
         }
         try remove(image)
     }
@@ -92,11 +92,11 @@ struct RotSubject {
 
     func remove(_ image: String) throws { try FileManager.default.removeItem(atPath: image) }
 
-    private static func run(_ verb: [String], _ image: String) throws -> Tool.Outcome {
+    private static func run(_ subcommand: [String], _ image: String) throws -> Tool.Outcome {
         var outcome = try Tool.run(
-            verb[0].split(separator: " ").map(String.init) + [image + "/store"] + verb.dropFirst()
+            subcommand[0].split(separator: " ").map(String.init) + [image + "/store"] + subcommand.dropFirst()
         )
-        switch verb[0] {
+        switch subcommand[0] {
         case "queues", "info", "region status", "snapshot":
             // Leave out waiting times, the use of limits, which depends on them, and the length of the file.
             outcome.output.replace(/"(oldestMs|silenceMs|fileBytes|limitUse)":[-+0-9.e]+/, with: "")
@@ -160,9 +160,9 @@ struct RotSubject {
             faults.append("check names nothing: \(check.output)")
         }
         tally.add(isClean ? "clean to check" : "named by check")
-        let shown = verbs + others.indices.filter { ($0 + tally.images) % 2 == 0 }.map { others[$0] }
+        let shown = subcommands + others.indices.filter { ($0 + tally.images) % 2 == 0 }.map { others[$0] }
         let findings = (try? JSONDecoder().decode(Check.self, from: Data(check.output.utf8))) ?? Check(findings: [])
-        for verb in shown { faults += try self.faults(of: verb, path, isClean: isClean, findings) }
+        for subcommand in shown { faults += try self.faults(of: subcommand, path, isClean: isClean, findings) }
         let touched = isInPlace && file == Self.dataFile ? reach.touched(by: image) : nil
         let costs = touched.map(RotCosts.entries) ?? .unknown
         faults += try recoverFaults(path, isClean: isClean, costs, &tally)
@@ -170,15 +170,15 @@ struct RotSubject {
         return faults
     }
 
-    private func faults(of verb: [String], _ path: String, isClean: Bool, _ check: Check) throws -> [String] {
-        let outcome = try Self.run(verb, path)
-        let name = verb.joined(separator: " ")
-        let right = said[verb] ?? ""
+    private func faults(of subcommand: [String], _ path: String, isClean: Bool, _ check: Check) throws -> [String] {
+        let outcome = try Self.run(subcommand, path)
+        let name = subcommand.joined(separator: " ")
+        let right = said[subcommand] ?? ""
         if outcome.isSignalled { return ["\(name): signal \(outcome.status)"] }
-        // If LMDB only counts its pages wrongly, all pairs are there, and `diff` finds no difference. The same holds for a
-        // damaged page if the journal has removed all of its entries.
+        // If LMDB only counts its pages wrongly, all pairs are there, and `diff` finds no difference. The same holds
+        // for a damaged page if the journal has removed all of its entries.
         let isCrashed = files["journal.0"] != nil
-        if verb[0] == "diff", outcome.status == 0,
+        if subcommand[0] == "diff", outcome.status == 0,
             let found = check.findings.first(where: {
                 $0.severity == "error" && $0.region != nil && $0.code != "page.counts"
                     && !(isCrashed && $0.page != nil && $0.first == nil)
@@ -192,14 +192,14 @@ struct RotSubject {
         }
         // `doctor` prints its findings on standard output.
         let isReported =
-            !outcome.errorOutput.isEmpty || verb == ["doctor"] && outcome.output.contains(#""verdict":"fail""#)
+            !outcome.errorOutput.isEmpty || subcommand == ["doctor"] && outcome.output.contains(#""verdict":"fail""#)
         guard outcome.status == 65, isReported else { return ["\(name): \(outcome.status) \(outcome.errorOutput)"] }
         // The other output must be right. Only a line around it may say that something is missing.
         let known = Set(right.split(separator: "\n"))
         let strange = outcome.output.split(separator: "\n").filter {
             // A dump's first line names the blocks that it cannot read.
-            !known.contains($0) && !(verb == ["doctor"] && $0.contains(#""verdict":"fail""#))
-                && !(verb == ["dump"] && $0.hasPrefix(#"{"dump":"#))
+            !known.contains($0) && !(subcommand == ["doctor"] && $0.contains(#""verdict":"fail""#))
+                && !(subcommand == ["dump"] && $0.hasPrefix(#"{"dump":"#))
         }
         let silent = isClean ? ["\(name) says 65, and check nothing: \(outcome.errorOutput)"] : []
         return silent + strange.map { "\(name) prints what was never there: \($0)" }

@@ -1,7 +1,7 @@
 import HoldfastTesting
+import Platform
 import RaftApply
 import ReplayStore
-import Synchronization
 
 /// The mistakes that the connection to a log can have, each with the rule that it breaks.
 enum LogDefect: String, CaseIterable, Sendable {
@@ -51,8 +51,8 @@ final class DefectiveLog: ReplicatedLog {
     private let log: MemoryLog
     private let defect: LogDefect?
     private let start: UInt64
-    private let delivered = Mutex<UInt64>(0)
-    private let published = Mutex<SnapshotManifest?>(nil)
+    private let delivered = Lock<UInt64>(0)
+    private let published = Lock<SnapshotManifest?>(nil)
 
     init(_ log: MemoryLog, _ defect: LogDefect?) {
         (self.log, self.defect) = (log, defect)

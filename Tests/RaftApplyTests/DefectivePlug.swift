@@ -1,8 +1,8 @@
 import Foundation
 import HoldfastTesting
+import Platform
 import RaftApply
 import ReplayStore
-import Synchronization
 
 /// The mistakes that the connection between an engine and a plug can have, each with the rule that it breaks.
 enum PlugDefect: String, CaseIterable, Sendable {
@@ -49,7 +49,7 @@ final class DefectiveCluster: PluggedCluster {
 
     private let engine: MemoryEngine
     private let defect: PlugDefect
-    private let state = Mutex(State())
+    private let state = Lock(State())
 
     init(_ defect: PlugDefect) throws {
         engine = try MemoryEngine()

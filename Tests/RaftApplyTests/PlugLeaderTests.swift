@@ -1,9 +1,9 @@
 import Foundation
 import Holdfast
 import HoldfastTesting
+import Platform
 import RegionFailover
 import ReplayStore
-import Synchronization
 import TestSupport
 import Testing
 
@@ -15,7 +15,7 @@ import Testing
 
     @Test("one member leads, and another one after it has stopped") func leads() async throws {
         let (engine, directory) = (try MemoryEngine(), try TemporaryDirectory())
-        let working = Mutex<[String]>([])
+        let working = Lock<[String]>([])
         var plugs: [RaftPlug] = []
         for member in 0..<3 {
             let plug = try await Plugs.open(directory.appending("m\(member)"), "m\(member)") { replica in
@@ -39,7 +39,7 @@ import Testing
     @Test("a command of a replaced leader changes nothing, even if that has not noticed") func replaced() async throws {
         let plugs = try await Plugs()
         let engine = plugs.engine
-        let leading = Mutex<Set<Int>>([0])
+        let leading = Lock<Set<Int>>([0])
         for (member, plug) in plugs.members {
             plug.connect(
                 isLeading: { leading.withLock { $0.contains(member) } },

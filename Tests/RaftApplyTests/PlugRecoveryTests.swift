@@ -1,9 +1,9 @@
 import Foundation
 import Holdfast
 import HoldfastTesting
+import Platform
 import RegionFailover
 import ReplayStore
-import Synchronization
 import TestSupport
 import Testing
 
@@ -116,7 +116,7 @@ struct PlugRecoveryTests {
     @Test("a member that misses entries finds out, and the others go on") func gap() async throws {
         let plugs = try await Plugs(count: 2)
         let third = try await Plugs.open(plugs.path(2), "m2")
-        let isCut = Mutex(false)
+        let isCut = Lock(false)
         let callbacks = MemoryEngine.Callbacks(
             apply: { entry, index in if !isCut.withLock({ $0 }) { third.apply(entry, at: index) } },
             snapshot: { _ in },

@@ -1,9 +1,9 @@
 import Foundation
 import Holdfast
 import HoldfastTesting
+import Platform
 import RegionFailover
 import ReplayStore
-import Synchronization
 import TestSupport
 import Testing
 
@@ -13,7 +13,7 @@ import Testing
 @Suite("A controller on an engine with callbacks", .timeLimit(.minutes(10)), .exclusive) struct PlugTests {
     /// The entries of a short log, as an engine hands them over.
     private static func entries() async throws -> [LogEntry] {
-        let entries = Mutex<[LogEntry]>([])
+        let entries = Lock<[LogEntry]>([])
         let (engine, directory) = (try MemoryEngine(), try TemporaryDirectory())
         let plug = try await Plugs.open(directory.appending("m"))
         let callbacks = MemoryEngine.Callbacks(
@@ -121,7 +121,7 @@ import Testing
     {
         let handed = ApplyQueue()
         let count = 3 * ApplyQueue.bytesMax >> 20
-        let isDone = Mutex(false)
+        let isDone = Lock(false)
         Thread.detachNewThread {
             for index in 1...count {
                 handed.put(LogEntry(index: UInt64(index), command: [UInt8](repeating: 1, count: 1 << 20)))

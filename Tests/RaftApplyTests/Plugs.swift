@@ -4,7 +4,6 @@ import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
-import Synchronization
 import TestSupport
 
 /// Members on an engine in memory, each with a directory of its own.

@@ -14,7 +14,7 @@ import Testing
         -> UInt64
     {
         let queue = try #require(try await controller.statistics().first { $0.region == "eu" }?.queue)
-        return try await ReplicatedQueues(controller).perform(command(queue), adding: []).settled.count
+        return try await ReplicatedQueues(controller).perform(command(queue), adding: []).processed.count
     }
 
     @Test("replicas stay identical, also one that restarts, and pass the gaps") func identical() async throws {

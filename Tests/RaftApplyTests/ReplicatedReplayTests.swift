@@ -1,9 +1,9 @@
 import Holdfast
 import HoldfastTesting
+import Platform
 import RaftApply
 import RegionFailover
 import ReplayStore
-import Synchronization
 import TestSupport
 import Testing
 
@@ -11,7 +11,7 @@ import Testing
 private final class Receiver: Sendable {
     private struct Refused: Error {}
 
-    private let state = Mutex<(positions: [UInt64], members: Set<String>)>(([], []))
+    private let state = Lock<(positions: [UInt64], members: Set<String>)>(([], []))
     private let refused: Set<UInt64>
 
     /// Creates a receiver that never accepts the sequences in `refused`.

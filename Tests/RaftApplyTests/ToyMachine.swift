@@ -1,9 +1,9 @@
 import Foundation
 import HoldfastTesting
+import Platform
 import RaftApply
 import RegionFailover
 import ReplayStore
-import Synchronization
 
 /// The mistakes that a state machine can have; each was made in a real one.
 enum Defect: String, CaseIterable, Sendable {
@@ -346,7 +346,7 @@ actor ToyMachine: OnDiskStateMachine {
 
 /// The applied position, for readers that do not wait for the actor.
 final class AppliedBox: Sendable {
-    private let position = Mutex(AppliedPosition.zero)
+    private let position = Lock(AppliedPosition.zero)
 
     var value: AppliedPosition {
         get { position.withLock { $0 } }

@@ -22,7 +22,7 @@ package struct Fixture: Sendable, CustomStringConvertible {
 
     package var description: String { "\(version)/\(name)" }
     private var directory: URL { Self.root.appending(path: version).appending(path: name) }
-    /// The file with the expected output of the read verbs.
+    /// The file with the expected output of the read subcommands.
     package var expected: URL { directory.appending(path: "expected.txt") }
     /// Whether it is a receiver's store.
     package var isLedger: Bool { name.hasPrefix("ledger") }

@@ -1,6 +1,6 @@
 public import Logging
+import Platform
 package import ReplayStore
-import Synchronization
 
 /// The log messages of a store.
 public final class LogLines: Sendable {
@@ -14,7 +14,7 @@ public final class LogLines: Sendable {
         public var metadata: [String: String]
     }
 
-    private let lines = Mutex<[Line]>([])
+    private let lines = Lock<[Line]>([])
 
     /// Creates an empty list.
     public init() {}

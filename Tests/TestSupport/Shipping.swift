@@ -1,11 +1,11 @@
 package import Holdfast
 package import HoldfastTesting
+import Platform
 package import ReplayStore
-import Synchronization
 
 /// The entries that a region received.
 package final class Received: Sendable {
-    private let entries = Mutex<[QueueEntry]>([])
+    private let entries = Lock<[QueueEntry]>([])
 
     package init() {}
 

@@ -4,7 +4,7 @@ import ReplayFormat
 import ReplayStore
 
 extension ToolStore {
-    /// Changes the data file of a closed store directly, which no verb does.
+    /// Changes the data file of a closed store directly, which no subcommand does.
     package func change(_ body: (inout Transaction) throws -> Void) throws {
         let environment = try LMDBPairs.open(path, mapSizeBytes: 1 << 30)
         var transaction = try environment.beginWrite()

@@ -19,8 +19,8 @@ package struct ToolStore {
     }
 
     @discardableResult
-    package func run(_ verb: String, _ arguments: String..., input: String? = nil) throws -> Tool.Outcome {
-        try Tool.run(verb.split(separator: " ").map(String.init) + [path] + arguments, input: input)
+    package func run(_ subcommand: String, _ arguments: String..., input: String? = nil) throws -> Tool.Outcome {
+        try Tool.run(subcommand.split(separator: " ").map(String.init) + [path] + arguments, input: input)
     }
 
     /// Lines of input with the sequences in `range`, each with a key and a value of its own.
@@ -38,9 +38,9 @@ package struct ToolStore {
     }
 
     /// The objects that a subcommand prints; throws if it fails.
-    package func rows(_ verb: String, _ arguments: String...) throws -> [[String: Any]] {
+    package func rows(_ subcommand: String, _ arguments: String...) throws -> [[String: Any]] {
         let outcome = try Tool.run(
-            verb.split(separator: " ").map(String.init) + [path] + arguments + ["--format", "jsonl"]
+            subcommand.split(separator: " ").map(String.init) + [path] + arguments + ["--format", "jsonl"]
         )
         guard outcome.status == 0 else { throw Unexpected(outcome.errorOutput) }
         return try outcome.lines.compactMap { try object($0) }

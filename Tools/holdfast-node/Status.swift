@@ -31,7 +31,7 @@ struct Status: AsyncParsableCommand {
     @OptionGroup(title: "For a node with TLS or tokens")
     var credentials: CredentialOptions
 
-    private static let answerMilliseconds: Int64 = 15_000
+    private static let responseTimeoutMilliseconds: Int64 = 15_000
 
     func run() async throws {
         let node = node.trimmingWhitespace
@@ -39,9 +39,9 @@ struct Status: AsyncParsableCommand {
         guard let url = try? HTTPAddress(address + "/status").url, url.fragment() == nil else {
             throw ValidationError("'\(printable(node))' is not an address such as http://10.0.0.1:7001.")
         }
-        let answer = try await ask(url, address)
-        guard let json = try? JSON(parsing: answer), case .object(let members) = json,
-            let status = try? JSONDecoder().decode(ClusterStatus.self, from: Data(answer))
+        let response = try await ask(url, address)
+        guard let json = try? JSON(parsing: response), case .object(let members) = json,
+            let status = try? JSONDecoder().decode(ClusterStatus.self, from: Data(response))
         else {
             throw Self.failure(
                 """
@@ -67,19 +67,19 @@ struct Status: AsyncParsableCommand {
         } catch {
             throw ValidationError(error.description)
         }
-        let answer: (status: Int, body: [UInt8])
+        let response: (status: Int, body: [UInt8])
         do throws(ReplicaClient.Failure) {
-            answer = try await client.read(url, atMost: Self.answerMilliseconds)
+            response = try await client.read(url, atMost: Self.responseTimeoutMilliseconds)
         } catch {
             throw Self.failure(
                 "\(address) did not respond: \(error). Check that the node is running, or query another replica."
             )
         }
-        guard answer.status == 200 else {
-            let text = String(decoding: answer.body.prefix(500), as: UTF8.self)
-            throw Self.failure("\(address) responded with HTTP status \(answer.status): \(text)")
+        guard response.status == 200 else {
+            let text = String(decoding: response.body.prefix(500), as: UTF8.self)
+            throw Self.failure("\(address) responded with HTTP status \(response.status): \(text)")
         }
-        return answer.body
+        return response.body
     }
 
     private static func failure(_ message: String) -> ExitCode { ExitCode(69, reporting: message) }

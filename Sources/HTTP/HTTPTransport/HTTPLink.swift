@@ -49,15 +49,15 @@ public final class HTTPLink: ControllerLink {
     private func post(_ message: [UInt8], to url: URL) async throws -> [UInt8] {
         var request = try CurlRequest("POST", url, type: "text/plain", headers, tls, body: message)
         request.silenceSecondsMax = Self.silenceSecondsMax
-        let answer: CurlResponse
+        let response: CurlResponse
         do {
-            answer = try await CurlClient.send(request)
+            response = try await CurlClient.send(request)
         } catch {
             throw RegionUnavailable(error, from: url)
         }
-        guard answer.status == 200, !answer.isBroken else {
-            throw RegionUnavailable("\(url.shown) answered \(answer.status): \(answer.excerpt)")
+        guard response.status == 200, !response.isBroken else {
+            throw RegionUnavailable("\(url.shown) answered \(response.status): \(response.excerpt)")
         }
-        return Array(answer.text().utf8)
+        return Array(response.text().utf8)
     }
 }

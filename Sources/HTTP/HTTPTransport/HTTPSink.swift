@@ -132,16 +132,16 @@ public struct HTTPSink: ReplayTarget {
     ///   batch.
     public func send(_ batch: ReplayBatch) async throws {
         // This call sets no timeout, because `ReplayService` cancels a send that takes too long.
-        try judge(try await answer(to: try request("POST", batch, body: batch.jsonLines(values: values))))
+        try checkStatus(try await answer(to: try request("POST", batch, body: batch.jsonLines(values: values))))
     }
 
     /// Posts a message of a write-ahead log to the same address as `text/plain`, and returns the body of the response.
     ///
     /// - Throws: The errors of ``send(_:)``.
     public func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
-        let answer = try await answer(to: try request("POST", batch, type: "text/plain", body: message))
-        try judge(answer)
-        return Array(answer.text().utf8)
+        let response = try await answer(to: try request("POST", batch, type: "text/plain", body: message))
+        try checkStatus(response)
+        return Array(response.text().utf8)
     }
 
     /// Posts an empty batch, and returns once the region's service has responded.
@@ -151,23 +151,23 @@ public struct HTTPSink: ReplayTarget {
         let result = try await probe(by: "POST")
         let failure: RegionUnavailable
         switch result {
-        case .success(let answer):
-            guard answer.isGatewayError || answer.configurationError != nil || (300..<400).contains(answer.status)
+        case .success(let response):
+            guard response.isGatewayError || response.configurationError != nil || (300..<400).contains(response.status)
             else { return }
-            failure = RegionUnavailable("\(url.shown) answered \(answer.status)")
-            guard answer.status == 502 else { throw failure }
+            failure = RegionUnavailable("\(url.shown) answered \(response.status)")
+            guard response.status == 502 else { throw failure }
         case .failure(let error):
             failure = RegionUnavailable(error, from: url)
             guard error.isUnanswered else { throw failure }
         }
-        guard try await answersOtherMethods(isBehindProxy: (try? result.get()) != nil) else { throw failure }
+        guard try await respondsToOtherMethods(isBehindProxy: (try? result.get()) != nil) else { throw failure }
     }
 
     /// Whether the receiver responds to other HTTP methods, and so is running, although it dropped a `POST` probe.
     ///
     /// A receiver that expects `OPTIONS` probes may close the connection when it gets an empty batch. Proxies often
     /// respond to `OPTIONS` themselves, to refuse it or for CORS, so behind a proxy a `GET` must get through too.
-    private func answersOtherMethods(isBehindProxy: Bool) async throws -> Bool {
+    private func respondsToOtherMethods(isBehindProxy: Bool) async throws -> Bool {
         for method in isBehindProxy ? ["GET", "OPTIONS"] : ["OPTIONS"] {
             guard let status = try? await probe(by: method).get().status else { return false }
             guard !isBehindProxy || (200..<300).contains(status) || [404, 501].contains(status) else { return false }
@@ -235,27 +235,27 @@ public struct HTTPSink: ReplayTarget {
         }
     }
 
-    private func judge(_ answer: CurlResponse) throws {
-        let said = answer.excerpt.isEmpty ? "" : ": \(answer.excerpt)"
-        let what = "\(url.shown) answered \(answer.status)"
-        switch answer.status {
-        case 200..<300 where answer.isBroken: throw RegionUnavailable("\(what), but the response was cut off")
+    private func checkStatus(_ response: CurlResponse) throws {
+        let quotedBody = response.excerpt.isEmpty ? "" : ": \(response.excerpt)"
+        let what = "\(url.shown) answered \(response.status)"
+        switch response.status {
+        case 200..<300 where response.isBroken: throw RegionUnavailable("\(what), but the response was cut off")
         case 200..<300: return
         case 300..<400:
-            let other = answer.headers["location"].flatMap { URL(string: $0, relativeTo: url)?.absoluteURL.shown }
+            let other = response.headers["location"].flatMap { URL(string: $0, relativeTo: url)?.absoluteURL.shown }
             throw ReplayMisdirected(
                 "\(what), a redirect" + (other.map { " to \($0)" } ?? "")
                     + ". Nothing was delivered, and nothing was sent there. Post to the address that takes the writes."
             )
-        case let status where answer.isTemporaryError:
+        case let status where response.isTemporaryError:
             // A 429 signals overload even without `Retry-After`.
-            let wait = answer.retryAfterMilliseconds ?? (status == 429 ? 0 : nil)
-            throw RegionUnavailable(what + said, retryAfterMilliseconds: wait)
+            let wait = response.retryAfterMilliseconds ?? (status == 429 ? 0 : nil)
+            throw RegionUnavailable(what + quotedBody, retryAfterMilliseconds: wait)
         default:
-            guard let cause = answer.configurationError else { throw Refused(description: what + said) }
-            let quoted = answer.excerpt.isEmpty ? "" : ". Response\(said)"
+            guard let cause = response.configurationError else { throw Refused(description: what + quotedBody) }
+            let quoted = response.excerpt.isEmpty ? "" : ". Response\(quotedBody)"
             var error = RegionUnavailable("\(what). \(cause)\(quoted)", isUnreachable: true)
-            error.retryAfterMilliseconds = answer.retryAfterMilliseconds
+            error.retryAfterMilliseconds = response.retryAfterMilliseconds
             throw error
         }
     }
@@ -267,10 +267,10 @@ public struct HTTPSink: ReplayTarget {
 
 extension HTTPSink: NegotiatingTarget {
     package func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures {
-        let answer = try await answer(to: try request(batch, options))
-        let features = ReceiverFeatures(headers: answer.headers)
-        let what = "\(url.shown) answered \(answer.status)"
-        switch answer.status {
+        let response = try await answer(to: try request(batch, options))
+        let features = ReceiverFeatures(headers: response.headers)
+        let what = "\(url.shown) answered \(response.status)"
+        switch response.status {
         case 413 where batch.entries.count > 1: throw BatchDeclined(.size, "\(what): the body is too large")
         case 415 where options.isCompressed: throw BatchDeclined(.encoding, "\(what): it does not decode zstd")
         case 425 where options.after != nil:
@@ -279,7 +279,7 @@ extension HTTPSink: NegotiatingTarget {
             // A receiver that does not announce zstd may have stored the compressed body without decoding it, so its
             // 2xx status must not count as a delivery.
             throw BatchDeclined(.encoding, "\(what) to a compressed batch, but without 'Accept-Encoding: zstd'")
-        default: try judge(answer)
+        default: try checkStatus(response)
         }
         return features
     }

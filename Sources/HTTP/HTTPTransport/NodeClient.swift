@@ -39,11 +39,11 @@ package struct NodeClient: Sendable {
         let seconds = milliseconds >= 0 ? UInt64(milliseconds / 1000 + 1) : isLong ? 2 * 3600 : 300
         let isChange = ControlOperation.all[request.kind]?.role != .read
         let body = try post("/control", request.linked, seconds: seconds, isChange: isChange)
-        guard let answer = try? ControlMessage(decoding: body[...]) else {
+        guard let response = try? ControlMessage(decoding: body[...]) else {
             throw notANode("it is not a control message")
         }
-        guard answer.kind == "ok" else { throw try answer.read(HoldfastError.init) }
-        return answer
+        guard response.kind == "ok" else { throw try response.read(HoldfastError.init) }
+        return response
     }
 
     /// Downloads the data file of a new backup to `path`, which must not exist yet.
@@ -89,11 +89,11 @@ package struct NodeClient: Sendable {
         request.needsNewConnection = isChange
         request.download = download
         switch Self.send(request) {
-        case .failure(let error): throw unanswered(error.reason, isInDoubt: isChange && error.isSent)
-        case .success(let answer) where answer.isBroken:
-            throw unanswered("the response was cut off", isInDoubt: isChange)
-        case .success(let answer) where answer.status == 200: return answer.body
-        case .success(let answer): throw refusal(answer, isChange: isChange)
+        case .failure(let error): throw noResponseError(error.reason, isInDoubt: isChange && error.isSent)
+        case .success(let response) where response.isBroken:
+            throw noResponseError("the response was cut off", isInDoubt: isChange)
+        case .success(let response) where response.status == 200: return response.body
+        case .success(let response): throw refusal(response, isChange: isChange)
         }
     }
 
@@ -105,8 +105,8 @@ package struct NodeClient: Sendable {
         let (result, done) = (Lock<Result<CurlResponse, CurlError>?>(nil), DispatchSemaphore(value: 0))
         Task(executorPreference: executor) {
             do throws(CurlError) {
-                let answer = try await CurlClient.send(request)
-                result.withLock { $0 = .success(answer) }
+                let response = try await CurlClient.send(request)
+                result.withLock { $0 = .success(response) }
             } catch {
                 result.withLock { $0 = .failure(error) }
             }
@@ -124,26 +124,26 @@ package struct NodeClient: Sendable {
 
     // MARK: Errors
 
-    private func refusal(_ answer: CurlResponse, isChange: Bool) -> HoldfastError {
-        let error = (try? JSON(parsing: answer.body)).flatMap(JSONFields.init(json:)).flatMap {
+    private func refusal(_ response: CurlResponse, isChange: Bool) -> HoldfastError {
+        let error = (try? JSON(parsing: response.body)).flatMap(JSONFields.init(json:)).flatMap {
             try? $0.optional("error", JSONFields.self)
         }
-        let message = (try? error?.required("message", String.self)) ?? answer.excerpt
-        if [401, 403].contains(answer.status) {
+        let message = (try? error?.required("message", String.self)) ?? response.excerpt
+        if [401, 403].contains(response.status) {
             return HoldfastError(
                 code: .notPermitted,
                 message: "The node rejected the request: \(message) Set HOLDFAST_TOKEN to one of its tokens."
             )
         }
         guard let error, let known = try? HoldfastError(error) else {
-            let reason = "the status \(answer.status)" + (answer.configurationError.map { ". \($0)" } ?? "")
-            return answer.isTemporaryError
-                ? unanswered("a proxy returned \(reason)", isInDoubt: isChange) : notANode("it has \(reason)")
+            let reason = "the status \(response.status)" + (response.configurationError.map { ". \($0)" } ?? "")
+            return response.isTemporaryError
+                ? noResponseError("a proxy returned \(reason)", isInDoubt: isChange) : notANode("it has \(reason)")
         }
         return message.hasPrefix("There is no POST") ? notANode("it lacks the routes that this tool needs") : known
     }
 
-    private func unanswered(_ reason: String, isInDoubt: Bool) -> HoldfastError {
+    private func noResponseError(_ reason: String, isInDoubt: Bool) -> HoldfastError {
         let effect =
             isInDoubt
             ? "The outcome is unknown: check the state before you repeat the command."

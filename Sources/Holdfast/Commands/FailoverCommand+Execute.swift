@@ -58,11 +58,11 @@ extension FailoverCommand {
             return .count(try transaction.park(entries, of: region, now: now), isLast: true)
         case .remove(let step): return .count(try transaction.remove(step, now: now), isLast: true)
         case .retryDead(let region, let selection, let end):
-            let settled = try transaction.retryDead(region, selection, below: end, now: now)
-            return .count(settled.count, isLast: settled.isLast)
+            let processed = try transaction.retryDead(region, selection, below: end, now: now)
+            return .count(processed.count, isLast: processed.isLast)
         case .dropDead(let region, let selection, let end):
-            let settled = try transaction.dropDead(region, selection, below: end, now: now)
-            return .count(settled.count, isLast: settled.isLast)
+            let processed = try transaction.dropDead(region, selection, below: end, now: now)
+            return .count(processed.count, isLast: processed.isLast)
         default: return try change(&transaction, now, version)
         }
         return .done

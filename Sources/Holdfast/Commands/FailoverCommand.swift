@@ -211,10 +211,10 @@ package enum FailoverOutcome: Sendable, Hashable {
     /// The number of entries or dead letters that the command processed, and whether none are left to process.
     ///
     /// - Throws: `damaged` if the outcome is that of another kind of command.
-    package var settled: StoreTransaction.Settled {
+    package var processed: StoreTransaction.Processed {
         get throws(HoldfastError) {
             guard case .count(let count, let isLast) = self else { throw Self.wrong }
-            return StoreTransaction.Settled(count: count, isLast: isLast)
+            return StoreTransaction.Processed(count: count, isLast: isLast)
         }
     }
 

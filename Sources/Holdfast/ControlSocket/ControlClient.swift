@@ -33,7 +33,7 @@ package final class ControlClient: Sendable {
         isOperator: Bool = false,
         store: () throws(HoldfastError) -> StoreID
     ) throws(HoldfastError) {
-        let greeting: (socket: UnixSocket, answer: ControlMessage)?
+        let greeting: (socket: UnixSocket, response: ControlMessage)?
         do throws(HoldfastError) {
             greeting = try Self.greet(directory, within: milliseconds, usesReserve: false, store)
         } catch {
@@ -45,11 +45,11 @@ package final class ControlClient: Sendable {
             greeting = reserved
         }
         guard let greeting else { return nil }
-        try self.init(greeting.socket, greeting.answer)
+        try self.init(greeting.socket, greeting.response)
     }
 
-    private init(_ socket: UnixSocket, _ answer: ControlMessage) throws(HoldfastError) {
-        let (isReplica, now) = try answer.read { (members) throws(JSONError) in
+    private init(_ socket: UnixSocket, _ response: ControlMessage) throws(HoldfastError) {
+        let (isReplica, now) = try response.read { (members) throws(JSONError) in
             (try members.required("replica", Bool.self), try members.required("nowMs", Timestamp.self))
         }
         (self.socket, self.isReplica) = (socket, isReplica)
@@ -74,7 +74,7 @@ package final class ControlClient: Sendable {
             "hello",
             ["version": ControlMessage.version, "store": try store().description, "operator": usesReserve ? true : nil]
         )
-        guard let answer = try Self.exchange(hello, socket, within: milliseconds, { _ in }) else {
+        guard let response = try Self.exchange(hello, socket, within: milliseconds, { _ in }) else {
             guard !socket.wait(until: .readable, milliseconds: 0) else { throw .serviceEnds }
             throw HoldfastError(
                 code: .inUse,
@@ -83,7 +83,7 @@ package final class ControlClient: Sendable {
                     + "within \(milliseconds) ms. Nothing was changed. Check whether it is stopped or hung."
             )
         }
-        return (socket, answer)
+        return (socket, response)
     }
 
     /// The service's current time, estimated from the last response that included it.
@@ -100,7 +100,7 @@ package final class ControlClient: Sendable {
         within milliseconds: Int64 = -1,
         report: (ControlMessage) -> Void = { _ in }
     ) throws(HoldfastError) -> ControlMessage {
-        guard let answer = try Self.exchange(request, socket, within: milliseconds, report) else {
+        guard let response = try Self.exchange(request, socket, within: milliseconds, report) else {
             end()
             var isRepeatable = true
             if case .new = request.content { isRepeatable = false }
@@ -112,10 +112,10 @@ package final class ControlClient: Sendable {
                         : "It is not safe to repeat the command: writes without an identity could be queued twice.")
             )
         }
-        if let now = try? answer.members.optional("nowMs", Timestamp.self) {
+        if let now = try? response.members.optional("nowMs", Timestamp.self) {
             zero.withLock { $0 = now.advanced(by: -System.elapsedMilliseconds) }
         }
-        return answer
+        return response
     }
 
     /// Shuts down the connection, which unblocks a call that is waiting on another thread.
@@ -143,11 +143,11 @@ package final class ControlClient: Sendable {
             guard !more.isEmpty else { break }
             buffer.add(more)
             while let whole = try buffer.take() {
-                let answer = try ControlMessage(decoding: whole)
-                switch answer.kind {
-                case "ok": return answer
-                case "progress": report(answer)
-                default: throw try answer.read(HoldfastError.init)
+                let response = try ControlMessage(decoding: whole)
+                switch response.kind {
+                case "ok": return response
+                case "progress": report(response)
+                default: throw try response.read(HoldfastError.init)
                 }
             }
         }

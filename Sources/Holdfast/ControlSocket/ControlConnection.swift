@@ -129,11 +129,11 @@ final class ControlConnection: Sendable {
             return await execute(bytes, isGreeted: true).bytes
         }
         // Anything but a small append can be slow, so run it off the server's thread, which all connections share.
-        let answer = await withTaskExecutorPreference(globalConcurrentExecutor) { [isGreeted] in
+        let response = await withTaskExecutorPreference(globalConcurrentExecutor) { [isGreeted] in
             await self.execute(bytes, isGreeted: isGreeted)
         }
-        isGreeted = isGreeted || answer.isDone
-        return answer.bytes
+        isGreeted = isGreeted || response.isDone
+        return response.bytes
     }
 
     @concurrent private func execute(_ bytes: ArraySlice<UInt8>, isGreeted: Bool) async -> (

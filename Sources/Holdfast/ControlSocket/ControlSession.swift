@@ -256,13 +256,13 @@ package final class ControlSession: Sendable {
 
 extension ReplayStore.Head {
     /// Decodes the response to a `batch` request: the entries that the service has read from a queue.
-    package init(_ answer: ControlMessage) throws(HoldfastError) {
-        let (sent, epoch) = try answer.read { (members) throws(JSONError) in
+    package init(_ response: ControlMessage) throws(HoldfastError) {
+        let (sent, epoch) = try response.read { (members) throws(JSONError) in
             (try SentBatch(try members.required("batch")), try members.required("epoch", UInt64.self))
         }
         self.init(queue: sent.queue, gone: sent.goneBefore)
         self.epoch = epoch
-        if case .entries(let entries) = answer.content { self.entries = entries }
+        if case .entries(let entries) = response.content { self.entries = entries }
     }
 }
 

@@ -27,8 +27,8 @@ extension FailoverOutcome {
     }
 
     /// Decodes the response to a command or to an append.
-    package init(_ answer: ControlMessage) throws(HoldfastError) {
-        self = try answer.read { (members) throws(JSONError) in
+    package init(_ response: ControlMessage) throws(HoldfastError) {
+        self = try response.read { (members) throws(JSONError) in
             // Skip unknown events, which a newer service may send.
             let events = try members.optional("events", [JSON].self)?.compactMap(FailoverEvent.init(json:))
             if let receipts: [JSONFields] = try members.optional("receipts") {

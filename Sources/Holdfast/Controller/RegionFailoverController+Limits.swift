@@ -39,7 +39,7 @@ extension RegionFailoverController {
     /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `poisoned` or `ioFailed`.
     @discardableResult
     public func dropExcess(for region: RegionID) async throws(HoldfastError) -> UInt64 {
-        try await execute(.dropExcess(region)).settled.count
+        try await execute(.dropExcess(region)).processed.count
     }
 
     /// Estimates what the next append would drop if a region's queue had these limits; changes nothing.

@@ -65,7 +65,7 @@ extension RegionFailoverController {
         async throws(HoldfastError) -> UInt64
     {
         let (store, clock) = (store, clock)
-        return try await settle(region) { (end) async throws(HoldfastError) in
+        return try await resolveDeadLetters(region) { (end) async throws(HoldfastError) in
             try await store.retryDead(region, selection, below: end, now: clock.now) {
                 (transaction) throws(HoldfastError) in
                 try transaction.check(context)
@@ -91,8 +91,8 @@ extension RegionFailoverController {
     func dropDeadLetters(_ region: RegionID, _ selection: DeadLetterSelection, _ context: FailoverCommand.Context)
         async throws(HoldfastError) -> UInt64
     {
-        try await settle(region) { (end) async throws(HoldfastError) in
-            try await execute(FailoverCommand.dropDead(region, selection, below: end).with(context)).settled
+        try await resolveDeadLetters(region) { (end) async throws(HoldfastError) in
+            try await execute(FailoverCommand.dropDead(region, selection, below: end).with(context)).processed
         }
     }
 
@@ -120,15 +120,15 @@ extension RegionFailoverController {
     ///
     /// `body` runs one transaction. It receives the position at which the queue ended when this method began, so that
     /// it can skip writes that are retried and become dead letters again in the meantime.
-    private func settle(
+    private func resolveDeadLetters(
         _ region: RegionID,
-        _ body: (_ end: UInt64) async throws(HoldfastError) -> StoreTransaction.Settled
+        _ body: (_ end: UInt64) async throws(HoldfastError) -> StoreTransaction.Processed
     ) async throws(HoldfastError) -> UInt64 {
         let end = try await store.read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
             return row.nextPosition
         }
-        return try await StoreTransaction.Settled.all { () async throws(HoldfastError) in try await body(end) }
+        return try await StoreTransaction.Processed.all { () async throws(HoldfastError) in try await body(end) }
     }
 
     // MARK: Sync points

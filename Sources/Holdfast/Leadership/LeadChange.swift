@@ -68,7 +68,7 @@ package struct LeadChange {
     private mutating func failOver(_ failed: RegionID, _ kind: Closing.Kind, _ ifEpoch: UInt64?)
         async throws(HoldfastError) -> Promotion
     {
-        let number = try await execute(.failover(of: failed, kind, ifEpoch: ifEpoch)).settled.count
+        let number = try await execute(.failover(of: failed, kind, ifEpoch: ifEpoch)).processed.count
         let start = target.source.elapsedMilliseconds
         while true {
             let machine = try target.present()
@@ -137,7 +137,7 @@ package struct LeadChange {
         let leases = target.leases
         leases.handovers.add(1, ordering: .sequentiallyConsistent)
         defer { leases.handovers.subtract(1, ordering: .sequentiallyConsistent) }
-        let number = try await execute(.handover(to: region, withinMilliseconds: within, ifEpoch: ifEpoch)).settled
+        let number = try await execute(.handover(to: region, withinMilliseconds: within, ifEpoch: ifEpoch)).processed
             .count
         do throws(HoldfastError) {
             return try await finishHandover(number, to: region, within: within)

@@ -25,7 +25,7 @@ public import ServiceLifecycle
 public final class LeadKeeper: Sendable {
     private struct State: Sendable {
         /// The controller's latest response to a lease request; nil before the first one.
-        var answer: Lease?
+        var response: Lease?
         /// The epoch of the lease, and the time on the clock of ``time`` until which a write may begin.
         var grant: (epoch: UInt64, until: Int64)?
         var writes = 0
@@ -46,7 +46,7 @@ public final class LeadKeeper: Sendable {
     /// The random ID of this process; it is below 2^53, because some JSON decoders round larger integers.
     private let process = UInt64.random(in: 1..<1 << 53)
     private let state = Lock(State())
-    private let answers = QueueSignal()
+    private let responses = QueueSignal()
 
     /// Creates a keeper whose controller is in this process.
     ///
@@ -97,7 +97,7 @@ public final class LeadKeeper: Sendable {
     /// The primary and the epoch in the controller's latest response; nil before the first one.
     ///
     /// The value can be outdated. Use it to redirect clients; only `write` decides whether this region may write.
-    public var lead: Lead? { state.withLock { $0.answer?.lead } }
+    public var lead: Lead? { state.withLock { $0.response?.lead } }
 
     /// Runs `body` if this region holds a lease of which at least half the duration remains.
     ///
@@ -129,23 +129,23 @@ public final class LeadKeeper: Sendable {
     private func begin(within milliseconds: Int64) async throws -> UInt64 {
         let start = time.elapsedMilliseconds
         while true {
-            let version = answers.version(of: region)
+            let version = responses.version(of: region)
             if let epoch = begin() { return epoch }
             let (state, left) = (state.withLock { $0 }, max(0, milliseconds) - (time.elapsedMilliseconds - start))
-            let isElsewhere = state.answer.map { $0.lead.region != region && $0.closing == nil } ?? false
+            let isElsewhere = state.response.map { $0.lead.region != region && $0.closing == nil } ?? false
             guard left > 0, !isElsewhere, !Task.isCancelled else { throw refusal(state) }
-            await answers.wait(for: region, after: version, atMost: min(left, 60_000), by: time)
+            await responses.wait(for: region, after: version, atMost: min(left, 60_000), by: time)
         }
     }
 
     private func refusal(_ state: State) -> HoldfastError {
         let reason: String
-        if let answer = state.answer, let closing = answer.closing {
+        if let response = state.response, let closing = response.closing {
             reason =
-                "the primary '\(answer.lead.region)' is being replaced (closing \(closing)). Try again in a moment"
-        } else if let lead = state.answer?.lead, lead.region != region {
+                "the primary '\(response.lead.region)' is being replaced (closing \(closing)). Try again in a moment"
+        } else if let lead = state.response?.lead, lead.region != region {
             reason = "region '\(lead.region)' is the primary in epoch \(lead.epoch). Send the write there"
-        } else if waitsForBacklog, let backlog = state.answer?.backlog {
+        } else if waitsForBacklog, let backlog = state.response?.backlog {
             reason = "it was promoted, and must first apply its queue of \(backlog) writes. See 'holdfast queues STORE'"
         } else {
             reason =
@@ -153,7 +153,7 @@ public final class LeadKeeper: Sendable {
                 + "\(state.failure ?? "The controller has not responded in time, or run() is not running")"
         }
         let message = "Region '\(region)' wrote nothing: \(reason)."
-        return HoldfastError(code: .notLeader, message: message, region: state.answer?.lead.region)
+        return HoldfastError(code: .notLeader, message: message, region: state.response?.lead.region)
     }
 
     /// Renews the lease until the task is cancelled or its service group shuts down.
@@ -171,38 +171,42 @@ public final class LeadKeeper: Sendable {
         var drained: UInt64?
         while !Task.isCancelled {
             let sent = time.elapsedMilliseconds
-            let answer = try await renew(LeaseRequest(region: region, process: process, drained: drained), sentAt: sent)
+            let response = try await renew(
+                LeaseRequest(region: region, process: process, drained: drained),
+                sentAt: sent
+            )
             let confirmed = drained
             // `drained` confirms to a pending switchover that this process has stopped writing. It is valid only for
             // the very next request: any later response may have granted a new lease, under which this process may have
             // written again.
             drained = nil
-            if let answer, answer.asksDrained, state.withLock({ $0.writes == 0 }), (try? await isDrained()) == true {
-                drained = answer.closing
+            if let response, response.asksDrained, state.withLock({ $0.writes == 0 }), (try? await isDrained()) == true
+            {
+                drained = response.closing
                 if drained != confirmed { continue }
             }
             try? await time.sleep(milliseconds: againMilliseconds - (time.elapsedMilliseconds - sent))
         }
     }
 
-    private var againMilliseconds: Int64 { min(state.withLock { $0.answer?.againMilliseconds } ?? 100, 600_000) }
+    private var againMilliseconds: Int64 { min(state.withLock { $0.response?.againMilliseconds } ?? 100, 600_000) }
 
     /// Sends one request and updates the lease from the response; returns nil if the request fails.
     private func renew(_ request: LeaseRequest, sentAt sent: Int64) async throws -> Lease? {
-        defer { answers.wake(region) }
+        defer { responses.wake(region) }
         do {
-            let answer = try await answer(to: request)
+            let response = try await requestLease(with: request)
             state.withLock { state in
-                (state.answer, state.failure, state.timeouts) = (answer, nil, 0)
-                if waitsForBacklog, answer.backlog != nil {
+                (state.response, state.failure, state.timeouts) = (response, nil, 0)
+                if waitsForBacklog, response.backlog != nil {
                     state.grant = nil
-                } else if answer.validMilliseconds > 0 {
-                    state.grant = (answer.lead.epoch, sent + answer.validMilliseconds / 2)
-                } else if answer.asksDrained || answer.lead.epoch != state.grant?.epoch {
+                } else if response.validMilliseconds > 0 {
+                    state.grant = (response.lead.epoch, sent + response.validMilliseconds / 2)
+                } else if response.asksDrained || response.lead.epoch != state.grant?.epoch {
                     state.grant = nil
                 }
             }
-            return answer
+            return response
         } catch let error as HoldfastError where error.code == .unknownRegion {
             throw error
         } catch {
@@ -224,13 +228,13 @@ public final class LeadKeeper: Sendable {
     /// A short timeout recovers quickly from a dead connection or replica. But a cancelled request must repeat its name
     /// lookup and its handshake, so with a fixed timeout a region that needs longer for those would never get a
     /// response. The timeout is at least eight renewal intervals, even if that exceeds 16 seconds.
-    private func answer(to request: LeaseRequest) async throws -> Lease {
+    private func requestLease(with request: LeaseRequest) async throws -> Lease {
         let milliseconds = max(1000 << min(4, state.withLock { $0.timeouts }), 8 * againMilliseconds)
-        guard let answer = try await time.run(within: milliseconds, { try await self.ask(request) }) else {
+        guard let response = try await time.run(within: milliseconds, { try await self.ask(request) }) else {
             state.withLock { $0.timeouts += 1 }
             throw RegionUnavailable("no response within \(milliseconds) ms")
         }
-        return answer
+        return response
     }
 }
 

@@ -52,7 +52,7 @@ package struct GuardedRetry: Sendable {
             }
         }
         return .done(
-            retried: try await perform(.retryDead(region, selection, below: .max)).settled.count,
+            retried: try await perform(.retryDead(region, selection, below: .max)).processed.count,
             dropped: replaced
         )
     }

@@ -33,15 +33,15 @@ extension ControllerLink {
     func ask<Value: JSONReadable>(_ request: ControlMessage, expecting name: String, _ type: Value.Type) async throws
         -> Value
     {
-        let answer = try await ask(request)
-        guard let value = try? answer.members.required(name, type) else { throw RegionUnavailable.notAController }
+        let response = try await ask(request)
+        guard let value = try? response.members.required(name, type) else { throw RegionUnavailable.notAController }
         return value
     }
 
     private func ask(_ request: ControlMessage) async throws -> ControlMessage {
-        let answer = try ControlMessage(decoding: try await send(request.linked)[...])
-        guard answer.kind != "error" else { throw try answer.read(HoldfastError.init) }
-        return answer
+        let response = try ControlMessage(decoding: try await send(request.linked)[...])
+        guard response.kind != "error" else { throw try response.read(HoldfastError.init) }
+        return response
     }
 }
 
@@ -58,8 +58,8 @@ extension ControlTarget {
             {
                 try await append(fromOutbox: writes, to: regions)
             } else {
-                let answer = try await ControlSession(by: "a link") { self }.answer(request) { _ in }
-                guard request.kind == "append" else { return answer.linked }
+                let response = try await ControlSession(by: "a link") { self }.answer(request) { _ in }
+                guard request.kind == "append" else { return response.linked }
             }
             // Omit the append's receipts from the response: with many regions, they would exceed the size that a link
             // reads.

@@ -23,7 +23,7 @@ extension RegionReplay {
             reason: reason
         )
         let rowBytes = entries.map { DeadRow.bytesMax(rawBytes: $0.write.rawBytes) }
-        let parked = try await queues.execute(.park(region, parking), adding: rowBytes).settled.count
+        let parked = try await queues.execute(.park(region, parking), adding: rowBytes).processed.count
         if parked > 0 { log(.error, "Entries were parked as dead letters", position(first.position, reason, parked)) }
         return parked
     }

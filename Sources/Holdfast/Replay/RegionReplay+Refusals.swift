@@ -11,7 +11,7 @@ extension RegionReplay {
         var through: UInt64
         /// How many of the queue's dead letters had been retried or dropped when `count` was computed; if that number
         /// changes, `count` is recomputed from the store.
-        var settled: UInt64
+        var resolvedCount: UInt64
     }
 
     /// Handles a rejected batch: bisects it to find the bad entry, or counts an attempt if it has only one entry.
@@ -58,8 +58,8 @@ extension RegionReplay {
         case .park, .parkKey:
             // Pause the replay, if that is due, before parking the entry, so that a crash between the two steps cannot
             // skip the pause.
-            let settled = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
-            try await pauseIfAllAreRejected(batch, settled, reason, &progress)
+            let resolvedCount = snapshot.row.counters.retried &+ snapshot.row.counters.dropped
+            try await pauseIfAllAreRejected(batch, resolvedCount, reason, &progress)
             try await park(batch.entries, batch.queue, .attempts, attempts, reason)
         }
     }
@@ -81,17 +81,17 @@ extension RegionReplay {
     /// it survives a restart.
     private func pauseIfAllAreRejected(
         _ batch: ReplayBatch,
-        _ settled: UInt64,
+        _ resolvedCount: UInt64,
         _ reason: String,
         _ progress: inout Progress
     ) async throws(HoldfastError) {
         let before: UInt64
-        if let known = progress.refusals, known.through == batch.first - 1, known.settled == settled {
+        if let known = progress.refusals, known.through == batch.first - 1, known.resolvedCount == resolvedCount {
             before = known.count
         } else {
             before = try await refusedInRow(before: batch.first)
         }
-        let refusals = Refusals(count: before + 1, through: batch.through, settled: settled)
+        let refusals = Refusals(count: before + 1, through: batch.through, resolvedCount: resolvedCount)
         progress.refusals = refusals
         var most = Self.refusalsMax
         while most < refusals.count { most *= 10 }

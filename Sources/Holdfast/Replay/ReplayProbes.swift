@@ -29,7 +29,7 @@ final class ReplayProbes: Sendable {
     private static let retryMilliseconds: Int64 = 250
     private static let shortestMilliseconds: Int64 = 100
     /// The timeout of a probe.
-    private static let answerMilliseconds: Int64 = 5000
+    private static let responseTimeoutMilliseconds: Int64 = 5000
     /// A region whose response is overdue by more than this is considered to have had an outage.
     private static let awayMilliseconds: Int64 = 2000
 
@@ -88,7 +88,9 @@ final class ReplayProbes: Sendable {
     }
 
     private func ask() async {
-        guard (try? await queues.source.run(within: Self.answerMilliseconds, probe)) != nil else { return failed() }
+        guard (try? await queues.source.run(within: Self.responseTimeoutMilliseconds, probe)) != nil else {
+            return failed()
+        }
         let isBack = heard()
         await queues.heard(from: region)
         if isBack { returns.wake(region) }

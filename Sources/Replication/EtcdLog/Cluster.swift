@@ -86,16 +86,16 @@ final class Cluster: Sendable {
         for timeout: Duration? = nil,
         isUrgent: Bool = false,
         _ body: (Connection, Call) async throws -> Reply
-    ) async throws(Unanswered) -> Reply {
+    ) async throws(RequestFailure) -> Reply {
         do {
             if isUrgent { return try await sendWithRetries(timeout ?? configuration.callTimeout, body) }
             return try await slots.with { try await sendWithRetries(timeout ?? configuration.callTimeout, body) }
-        } catch let error as Unanswered {
+        } catch let error as RequestFailure {
             throw error
         } catch {
             // The task was cancelled while it waited for the number of concurrent requests to fall below the limit.
             let failure = CallFailure(effect: .unsent, reason: .cancelled, isRetryable: false, message: "\(error)")
-            throw Unanswered(last: failure, mayHaveLandedBefore: false)
+            throw RequestFailure(last: failure, mayHaveLandedBefore: false)
         }
     }
 
@@ -132,7 +132,7 @@ final class Cluster: Sendable {
                 if failure.reason == .deadline || failure.reason == .lost, failure.remedy == nil, let explained {
                     failure = failure.explained(by: explained)
                 }
-                throw Unanswered(last: failure, mayHaveLandedBefore: mayHaveLanded)
+                throw RequestFailure(last: failure, mayHaveLandedBefore: mayHaveLanded)
             }
             mayHaveLanded = mayHaveLanded || failure.effect == .unknown
             tries += 1
@@ -207,7 +207,7 @@ final class Cluster: Sendable {
 }
 
 /// The error of a request that did not succeed on any member.
-struct Unanswered: Error {
+struct RequestFailure: Error {
     /// The failure of the last attempt.
     let last: CallFailure
     /// Whether an attempt before the last one may have been executed, or may still be.

@@ -24,7 +24,7 @@ final class Connection: Sendable {
     private struct State {
         var live: Live?
         /// The start of the earliest failed call since the member last responded.
-        var unansweredSince: ContinuousClock.Instant?
+        var silentSince: ContinuousClock.Instant?
         var patience = Connection.patience.first
         var isClosed = false
     }
@@ -76,7 +76,7 @@ final class Connection: Sendable {
         _ method: Method<Request, Reply>,
         _ request: Request,
         _ call: Call,
-        _ body: @escaping @Sendable (Answers<Reply>) async throws -> Result
+        _ body: @escaping @Sendable (ResponseStream<Reply>) async throws -> Result
     ) async throws -> Result {
         try await attempt { client, sent in
             try await client.bidirectionalStreaming(
@@ -102,7 +102,7 @@ final class Connection: Sendable {
             let current = try self.live()
             live = current
             let result = try await body(current.client, sent)
-            answered()
+            noteResponse()
             return result
         } catch let error as HoldfastError {
             throw error
@@ -112,8 +112,8 @@ final class Connection: Sendable {
             let failure = CallFailure(Task.isCancelled ? CancellationError() : error, wasSent: sent.isSet, to: endpoint)
             switch failure.reason {
             case .cancelled: break
-            case .deadline, .unreachable, .lost: if let live { unanswered(live, since: began) }
-            default: answered()
+            case .deadline, .unreachable, .lost: if let live { noteSilence(live, since: began) }
+            default: noteResponse()
             }
             throw failure
         }
@@ -131,9 +131,9 @@ final class Connection: Sendable {
         await live?.task.value
     }
 
-    private func answered() {
+    private func noteResponse() {
         state.withLock { state in
-            state.unansweredSince = nil
+            state.silentSince = nil
             state.patience = Self.patience.first
         }
     }
@@ -142,14 +142,14 @@ final class Connection: Sendable {
     ///
     /// The old client shuts down gracefully, because one of its calls may be waiting for a slow operation such as a
     /// defragmentation.
-    private func unanswered(_ live: Live, since began: ContinuousClock.Instant) {
+    private func noteSilence(_ live: Live, since began: ContinuousClock.Instant) {
         let isOver = state.withLock { state in
             guard state.live?.client === live.client else { return false }
-            let since = min(state.unansweredSince ?? began, began)
-            state.unansweredSince = since
+            let since = min(state.silentSince ?? began, began)
+            state.silentSince = since
             guard ContinuousClock.now - since >= state.patience else { return false }
             state.live = nil
-            state.unansweredSince = nil
+            state.silentSince = nil
             state.patience = min(state.patience * 2, Self.patience.last)
             return true
         }
@@ -206,7 +206,7 @@ final class Connection: Sendable {
 }
 
 /// The messages of a response stream.
-typealias Answers<Reply: Message> = RPCAsyncSequence<Reply, any Error>
+typealias ResponseStream<Reply: Message> = RPCAsyncSequence<Reply, any Error>
 
 /// A flag that is set once a request has been handed to a connection, after which etcd may execute it.
 private final class SentMark: Sendable {

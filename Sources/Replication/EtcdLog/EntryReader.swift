@@ -65,7 +65,7 @@ struct EntryReader: Sendable {
                 }
             } catch let error as CallFailure {
                 failure = error
-            } catch let error as Unanswered {
+            } catch let error as RequestFailure {
                 failure = error.last
             }
             try Task.checkCancellation()
@@ -164,7 +164,7 @@ struct EntryReader: Sendable {
     }
 
     /// Delivers the entries of a watch until the watch ends.
-    private func follow(_ messages: Answers<WireWatchResponse>) async throws -> Ending {
+    private func follow(_ messages: ResponseStream<WireWatchResponse>) async throws -> Ending {
         // The watch starts by repeating the last delivered entry, so check that this entry is unchanged. A log that was
         // restored or recreated has another entry at that index, even if it has grown past it since.
         var unverified = progress.withLock { $0.entry?.index == $0.last ? $0.entry : nil }

@@ -15,7 +15,7 @@ extension EtcdLog: NewLog {
             ($0.limit, $0.keysOnly) = (2, true)
         }
         let found: [WireKeyValue]
-        do throws(Unanswered) { found = try await cluster.range(request).kvs } catch { throw error.ofRead }
+        do throws(RequestFailure) { found = try await cluster.range(request).kvs } catch { throw error.ofRead }
         guard found.allSatisfy({ Array($0.key) == keys.new.bytes }) else { throw taken }
         return nil
     }
@@ -49,7 +49,7 @@ extension EtcdLog: NewLog {
                 .with { $0.requestDeleteRange.key = Data(keys.new.bytes) },
             ]
         }
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             try await compact(at: index + 1)
             _ = try await cluster.transact(request)
         } catch {

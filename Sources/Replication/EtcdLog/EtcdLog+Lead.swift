@@ -67,7 +67,7 @@ extension EtcdLog {
         let begun = ContinuousClock.now
         // Choose the lease ID here instead of letting etcd choose it, so that a retry cannot create a second lease.
         let lease = Int64.random(in: 1...(.max))
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             try await grant(lease)
             let request = WireTxnRequest.with {
                 $0.compare = [.created(keys.leader, at: 0)]
@@ -93,12 +93,12 @@ extension EtcdLog {
         }
     }
 
-    private func grant(_ lease: Int64) async throws(Unanswered) {
+    private func grant(_ lease: Int64) async throws(RequestFailure) {
         let request = WireLeaseGrantRequest.with {
             $0.id = lease
             $0.ttl = Int64(cluster.configuration.leaseSeconds)
         }
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             _ = try await cluster.ask(.grantLease, request, isUrgent: true)
         } catch {
             guard error.last.reason == .leaseExists else { throw error }
@@ -166,7 +166,7 @@ extension EtcdLog {
             let sent = ContinuousClock.now
             guard sent < until else { return }
             let answer: WireLeaseKeepAliveResponse?
-            do throws(Unanswered) {
+            do throws(RequestFailure) {
                 answer = try await cluster.ask(for: min(length / 3, until - sent), isUrgent: true) { connection, call in
                     try await connection.stream(.renewLease, request, call) { try await $0.first { _ in true } }
                 }

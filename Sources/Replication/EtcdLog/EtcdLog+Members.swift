@@ -26,7 +26,7 @@ extension EtcdLog {
         var rows: [WireKeyValue] = []
         do {
             try await cluster.pages(of: keys.members, limit: 256, keysOnly: false) { page, _ in rows += page }
-        } catch let error as Unanswered {
+        } catch let error as RequestFailure {
             throw error.ofRead
         } catch {
             throw HoldfastError(code: .logUnavailable, message: "\(error)")
@@ -42,7 +42,7 @@ extension EtcdLog {
     ///   name.
     public func forget(member: String) async throws(HoldfastError) {
         let key = keys.member(try Self.checked(member))
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             let request = WireDeleteRangeRequest.with { $0.key = Data(key.bytes) }
             _ = try await cluster.ask(.delete, request)
         } catch {

@@ -47,7 +47,7 @@ extension EtcdLog {
         }
         let reply: WireTxnResponse
         let mayHaveLandedBefore: Bool
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             (reply, mayHaveLandedBefore) = try await cluster.ask { connection, call in
                 (try await connection.call(.transact, request, call), call.mayHaveLandedBefore)
             }
@@ -76,11 +76,11 @@ extension EtcdLog {
     private func indexDespiteNoSpace(
         _ key: Key,
         _ before: Int64,
-        _ failure: Unanswered
+        _ failure: RequestFailure
     ) async throws(HoldfastError) -> UInt64 {
         let entry: WireKeyValue?
         let trimmed: UInt64
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             entry = try await cluster.get(key, keysOnly: true).kvs.first
             trimmed = try await trimmedIndex()
         } catch {

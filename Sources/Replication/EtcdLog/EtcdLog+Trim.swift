@@ -43,7 +43,7 @@ extension EtcdLog {
             try await delete(through: limit)
             // Revision `limit + 1` exists, because the key `trimmed` was written at a later revision than `limit`.
             try await compact(at: limit + 1)
-        } catch let error as Unanswered {
+        } catch let error as RequestFailure {
             throw error.ofWrite
         } catch {
             throw HoldfastError(code: .outcomeUnknown, message: "\(error)")
@@ -92,9 +92,9 @@ extension EtcdLog {
         ).succeeded
     }
 
-    func compact(at index: UInt64) async throws(Unanswered) {
+    func compact(at index: UInt64) async throws(RequestFailure) {
         let request = WireCompactionRequest.with { $0.revision = Int64(clamping: index) }
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             _ = try await cluster.ask(.compact, request)
         } catch {
             // Another member has already compacted at this revision or a later one.

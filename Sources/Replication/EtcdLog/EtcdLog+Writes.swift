@@ -24,7 +24,7 @@ extension EtcdLog {
             $0.compare = [.created(key, at: -1)]
             $0.success = [.put(key, [])]
         }
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             _ = try await cluster.transact(request)
         } catch {
             throw error.last.unavailable

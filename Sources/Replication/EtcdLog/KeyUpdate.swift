@@ -38,7 +38,7 @@ extension EtcdLog {
                 $0.compare = [.modified(key, at: current?.modRevision ?? 0)]
                 $0.success = [.put(key, value)]
             }
-            do throws(Unanswered) {
+            do throws(RequestFailure) {
                 let reply = try await cluster.transact(request)
                 cluster.logging.writeTaken()
                 if reply.succeeded { return KeptValue(value: value, header: reply.header) }
@@ -66,7 +66,7 @@ extension EtcdLog {
         keysOnly: Bool = false,
         isUrgent: Bool = false
     ) async throws(HoldfastError) -> WireRangeResponse {
-        do throws(Unanswered) {
+        do throws(RequestFailure) {
             return try await cluster.get(key, keysOnly: keysOnly, isUrgent: isUrgent)
         } catch {
             throw error.ofRead
@@ -74,7 +74,7 @@ extension EtcdLog {
     }
 
     /// Reads the index through which a trim may have deleted entries; 0 before the first trim.
-    func trimmedIndex() async throws(Unanswered) -> UInt64 {
+    func trimmedIndex() async throws(RequestFailure) -> UInt64 {
         guard let kept = try await cluster.get(keys.trimmed).kvs.first else { return 0 }
         // If the stored index cannot be parsed, assume that any entry may have been deleted.
         return UInt64(String(decoding: kept.value, as: UTF8.self), radix: 16) ?? .max

@@ -25,9 +25,9 @@ struct PingDecoder: ByteToMessageDecoder {
         else { return .needMoreData }
         if type == Self.pingType, flags & Self.acknowledged == 0, length == 8 {
             frame.setInteger(Self.acknowledged, at: frame.readerIndex + 4)
-            let answer = NIOAny(frame)
+            let response = NIOAny(frame)
             context.eventLoop.assumeIsolated().scheduleTask(in: Self.delay) {
-                context.writeAndFlush(answer, promise: nil)
+                context.writeAndFlush(response, promise: nil)
             }
         } else {
             context.fireChannelRead(wrapInboundOut(frame))

@@ -10,14 +10,16 @@ extension Cluster {
         _ request: Request,
         for timeout: Duration? = nil,
         isUrgent: Bool = false
-    ) async throws(Unanswered) -> Reply {
+    ) async throws(RequestFailure) -> Reply {
         try await ask(for: timeout, isUrgent: isUrgent) { connection, call in
             try await connection.call(method, request, call)
         }
     }
 
     /// A linearizable read of one key.
-    func get(_ key: Key, keysOnly: Bool = false, isUrgent: Bool = false) async throws(Unanswered) -> WireRangeResponse {
+    func get(_ key: Key, keysOnly: Bool = false, isUrgent: Bool = false) async throws(RequestFailure)
+        -> WireRangeResponse
+    {
         let request = WireRangeRequest.with {
             $0.key = Data(key.bytes)
             $0.keysOnly = keysOnly
@@ -26,7 +28,7 @@ extension Cluster {
     }
 
     /// A linearizable read of a range.
-    func range(_ request: WireRangeRequest, isUrgent: Bool = false) async throws(Unanswered) -> WireRangeResponse {
+    func range(_ request: WireRangeRequest, isUrgent: Bool = false) async throws(RequestFailure) -> WireRangeResponse {
         let reply = try await ask(.range, request, isUrgent: isUrgent)
         saw(reply.header)
         return reply
@@ -56,7 +58,7 @@ extension Cluster {
     }
 
     /// Executes a transaction.
-    func transact(_ request: WireTxnRequest, isUrgent: Bool = false) async throws(Unanswered) -> WireTxnResponse {
+    func transact(_ request: WireTxnRequest, isUrgent: Bool = false) async throws(RequestFailure) -> WireTxnResponse {
         let reply = try await ask(.transact, request, isUrgent: isUrgent)
         saw(reply.header)
         return reply

@@ -51,7 +51,7 @@ extension ReplicatedController {
         _ region: RegionID,
         _ selection: DeadLetterSelection = .all
     ) async throws(HoldfastError) -> UInt64 {
-        try await settle(region, selection) { .retryDead(region, $0, below: $1) }
+        try await resolveDeadLetters(region, selection) { .retryDead(region, $0, below: $1) }
     }
 
     /// Drops dead letters: they count as dropped, and their positions are recorded as lost entries.
@@ -65,10 +65,10 @@ extension ReplicatedController {
         _ region: RegionID,
         _ selection: DeadLetterSelection
     ) async throws(HoldfastError) -> UInt64 {
-        try await settle(region, selection) { .dropDead(region, $0, below: $1) }
+        try await resolveDeadLetters(region, selection) { .dropDead(region, $0, below: $1) }
     }
 
-    func settle(
+    func resolveDeadLetters(
         _ region: RegionID,
         _ selection: DeadLetterSelection,
         _ command: (_ selection: DeadLetterSelection, _ end: UInt64) -> FailoverCommand
@@ -76,11 +76,11 @@ extension ReplicatedController {
         let queues = try await statistics()
         guard let queue = queues.first(where: { $0.region == region }) else { throw .unknownRegion(region) }
         var left = selection.parts[...]
-        return try await StoreTransaction.Settled.all { () async throws(HoldfastError) in
-            guard let part = left.first else { return StoreTransaction.Settled(count: 0, isLast: true) }
-            let settled = try await execute(command(part, queue.nextPosition)).settled
-            if settled.isLast { left.removeFirst() }
-            return StoreTransaction.Settled(count: settled.count, isLast: left.isEmpty)
+        return try await StoreTransaction.Processed.all { () async throws(HoldfastError) in
+            guard let part = left.first else { return StoreTransaction.Processed(count: 0, isLast: true) }
+            let processed = try await execute(command(part, queue.nextPosition)).processed
+            if processed.isLast { left.removeFirst() }
+            return StoreTransaction.Processed(count: processed.count, isLast: left.isEmpty)
         }
     }
 }

@@ -61,12 +61,12 @@ extension ReplicatedQueues: ControlTarget {
             if context.ifEpoch != nil { try context.check(try await newest()) }
             guard try replica.hear(region) else { return .events([]) }
         case .retryDead(let region, let selection, _):
-            let count = try await controller.settle(region, selection) {
+            let count = try await controller.resolveDeadLetters(region, selection) {
                 FailoverCommand.retryDead(region, $0, below: $1).with(context)
             }
             return .count(count, isLast: true)
         case .dropDead(let region, let selection, _):
-            let count = try await controller.settle(region, selection) {
+            let count = try await controller.resolveDeadLetters(region, selection) {
                 FailoverCommand.dropDead(region, $0, below: $1).with(context)
             }
             return .count(count, isLast: true)

@@ -108,7 +108,7 @@ final class SharedAppends: Sendable {
         Task.here {
             let outcome = await self.outcome(of: calls.flatMap(\.writes), calls[0].target)
             self.linger(for: calls.count, sentAt: now)
-            await self.answer(calls, with: outcome)
+            await self.complete(calls, with: outcome)
         }
     }
 
@@ -131,7 +131,7 @@ final class SharedAppends: Sendable {
         }
     }
 
-    private func answer(_ calls: [SharedAppend], with outcome: Outcome) async {
+    private func complete(_ calls: [SharedAppend], with outcome: Outcome) async {
         let target = calls[0].target
         switch outcome {
         case .success(let receipts):

@@ -49,11 +49,11 @@ package struct ErrorText: Sendable, ExpressibleByStringInterpolation, CustomStri
 
     package static func += (text: inout Self, more: Self) { text = text + more }
 
-    package var description: String { told { words, _ in words } }
+    package var description: String { rendered { words, _ in words } }
 
     /// Returns the message with each marked part replaced by the result of `tell`.
-    package func told(_ tell: (_ words: String, _ meaning: Meaning) -> String) -> String {
-        parts.map { part in part.meaning.map { tell(part.words, $0) } ?? part.words }.joined()
+    package func rendered(_ render: (_ words: String, _ meaning: Meaning) -> String) -> String {
+        parts.map { part in part.meaning.map { render(part.words, $0) } ?? part.words }.joined()
     }
 }
 

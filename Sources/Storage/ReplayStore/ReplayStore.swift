@@ -282,18 +282,18 @@ package final class ReplayStore: Sendable {
             waits: waits,
             behind: behind
         )
-        let answer = await withTaskCancellationHandler {
-            await WaitingTask<GroupCommit.Answer>.wait { waiting in
+        let response = await withTaskCancellationHandler {
+            await WaitingTask<GroupCommit.Completion>.wait { waiting in
                 let error = groupCommit.submit(bytes: call.bytes) { $0.appends.add(call, waiting) }
-                if let error { waiting.wake(with: GroupCommit.Answer(outcome: .refused(error))) }
+                if let error { waiting.wake(with: GroupCommit.Completion(outcome: .refused(error))) }
                 // If the task was cancelled before `submit`, the cancellation handler found no call to remove.
                 if call.isCancelled.load(ordering: .acquiring) { cancel(call) }
             }
         } onCancel: {
             cancel(call)
         }
-        answer.others?.resumeCallers()
-        switch answer.outcome {
+        response.others?.resumeCallers()
+        switch response.outcome {
         case .queued(let receipts): return receipts
         case .single(let position, let transaction):
             return [
@@ -320,7 +320,7 @@ package final class ReplayStore: Sendable {
             code: .cancelled,
             message: "The task was cancelled before anything of the call was queued."
         )
-        waiting.wake(with: GroupCommit.Answer(outcome: .refused(error)))
+        waiting.wake(with: GroupCommit.Completion(outcome: .refused(error)))
     }
 
     /// Runs `body` in a transaction, ahead of the pending appends.

@@ -29,9 +29,9 @@ private import CCurl
 
     /// Records the result of a request; returns whether later requests may reuse the pool.
     func isUsable(after result: Result<CurlResponse, CurlError>) -> Bool {
-        guard case .success(let answer) = result, !answer.isBroken else { return false }
+        guard case .success(let response) = result, !response.isBroken else { return false }
         // Status 429 does not count, because reconnecting would add load to a server that is applying backpressure.
-        errors = answer.status >= 400 && answer.status != 429 ? errors + 1 : 0
+        errors = response.status >= 400 && response.status != 429 ? errors + 1 : 0
         return errors < Self.errorsMax
     }
 }

@@ -29,7 +29,7 @@ private import Platform
     private var sent = (bytes: Int64(0), nanoseconds: System.monotonicNanoseconds)
     private var headers: OpaquePointer?
     private let errorText: UnsafeMutablePointer<CChar>
-    private var answer = CurlResponse()
+    private var response = CurlResponse()
     private var headBytes = 0
     /// The monotonic time from which the body's timeout is measured; nil until the response headers are complete.
     ///
@@ -63,8 +63,8 @@ private import Platform
             let limit = wholeBodyBytesMax == nil ? Self.bodyNanosecondsMax : Self.stallNanosecondsMax
             let isEnough = isBodyTooLong || now - respondedNanoseconds > limit
             guard isEnough || isCancelled || code != nil else { return nil }
-            answer.isBroken = code != 0 && (!isEnough || wholeBodyBytesMax != nil)
-            return .success(answer)
+            response.isBroken = code != 0 && (!isEnough || wholeBodyBytesMax != nil)
+            return .success(response)
         }
         let bytes = unsafe holdfast_curl_sent_bytes(handle)
         if bytes > sent.bytes { sent = (bytes, now) }
@@ -170,11 +170,15 @@ private import Platform
         let line = String(decoding: bytes, as: UTF8.self)
         if let colon = line.firstIndex(of: ":") {
             let words = line[colon...].dropFirst().split(whereSeparator: \.isWhitespace)
-            answer.headers[line[..<colon].lowercased()] = words.joined(separator: " ")
+            response.headers[line[..<colon].lowercased()] = words.joined(separator: " ")
         } else if line == "\r\n" || line == "\n" {
-            answer.status = unsafe holdfast_curl_status(handle)
+            response.status = unsafe holdfast_curl_status(handle)
             // Discard the headers of an interim response, such as 100 or 103, because the final response follows it.
-            if answer.status < 200 { answer.headers = [:] } else { respondedNanoseconds = System.monotonicNanoseconds }
+            if response.status < 200 {
+                response.headers = [:]
+            } else {
+                respondedNanoseconds = System.monotonicNanoseconds
+            }
         }
         return bytes.count
     }
@@ -183,9 +187,9 @@ private import Platform
     private func takeBody(_ bytes: [UInt8]) -> Int {
         // Restart the timeout with each chunk: a body that is needed in full has no overall deadline.
         if wholeBodyBytesMax != nil { respondedNanoseconds = System.monotonicNanoseconds }
-        if let download, answer.status == 200 { return download(bytes) ? bytes.count : 0 }
-        let taken = bytes.prefix((wholeBodyBytesMax ?? Self.bodyBytesMax) - answer.body.count)
-        answer.body += taken
+        if let download, response.status == 200 { return download(bytes) ? bytes.count : 0 }
+        let taken = bytes.prefix((wholeBodyBytesMax ?? Self.bodyBytesMax) - response.body.count)
+        response.body += taken
         if taken.count < bytes.count { isBodyTooLong = true }
         return taken.count
     }

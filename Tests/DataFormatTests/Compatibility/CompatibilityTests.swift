@@ -41,7 +41,7 @@ private enum Kept {
         }
     }
 
-    @Test("every read verb prints the same for an old store as when the store was made", arguments: Kept.stores)
+    @Test("every read subcommand prints the same for an old store as when the store was made", arguments: Kept.stores)
     func reads(fixture: Fixture) throws {
         let kept = try fixture.fingerprint()
         try fixture.copy(to: path)
@@ -156,12 +156,14 @@ private enum Kept {
         try #require(fixtures.count == 1)
         try fixtures[0].copy(to: path)
         let data = try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb"))
-        var verbs = [["queues"], ["dump"], ["digest"], ["upgrade", "--yes"], ["append", "--region", "eu"]]
-        if status == 78 { verbs.append(["recover", "--to", directory.appending("recovered")]) }
-        for verb in verbs {
-            let outcome = try Tool.run([verb[0], path] + verb.dropFirst())
-            #expect(outcome.status == status, "\(verb): \(outcome.errorOutput)")
-            for words in advice { #expect(outcome.errorOutput.contains(words), "\(verb): \(outcome.errorOutput)") }
+        var subcommands = [["queues"], ["dump"], ["digest"], ["upgrade", "--yes"], ["append", "--region", "eu"]]
+        if status == 78 { subcommands.append(["recover", "--to", directory.appending("recovered")]) }
+        for subcommand in subcommands {
+            let outcome = try Tool.run([subcommand[0], path] + subcommand.dropFirst())
+            #expect(outcome.status == status, "\(subcommand): \(outcome.errorOutput)")
+            for words in advice {
+                #expect(outcome.errorOutput.contains(words), "\(subcommand): \(outcome.errorOutput)")
+            }
         }
         #expect(try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb")) == data)
     }
@@ -177,12 +179,12 @@ private enum Kept {
         try fixtures[0].copy(to: path)
         let data = try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb"))
         let line = #"{"origin":"af","incarnation":9,"sequence":1,"key":"new","value":"write"}"# + "\n"
-        for verb in [
+        for subcommand in [
             ["append", "--region", "eu"], ["ack", "--region", "eu", "--through", "1"], ["drain", "--region", "eu"],
         ] {
-            let outcome = try Tool.run([verb[0], path] + verb.dropFirst(), input: line)
-            #expect(outcome.status != 0 && !outcome.isSignalled, "\(verb)")
-            #expect(outcome.errorOutput.contains(words), "\(verb): \(outcome.errorOutput)")
+            let outcome = try Tool.run([subcommand[0], path] + subcommand.dropFirst(), input: line)
+            #expect(outcome.status != 0 && !outcome.isSignalled, "\(subcommand)")
+            #expect(outcome.errorOutput.contains(words), "\(subcommand): \(outcome.errorOutput)")
         }
         #expect(try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb")) == data)
     }

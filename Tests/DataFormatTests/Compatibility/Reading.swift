@@ -5,40 +5,43 @@ import TestSupport
 @testable import HoldfastTool
 @testable import TextFormats
 
-/// The output of the read verbs for a store, as text that is kept with a fixture.
+/// The output of the read subcommands for a store, as text that is kept with a fixture.
 ///
-/// For each verb the text has the line `$ verb`, the verb's output and `exit N`. It leaves out values that depend on
-/// the clock, on the store's path or on the version of a library.
+/// For each subcommand the text has the line `$ subcommand`, the subcommand's output and `exit N`. It leaves out values
+/// that depend on the clock, on the store's path or on the version of a library.
 struct Reading {
-    /// A verb, its output and its exit status.
+    /// A subcommand, its output and its exit status.
     struct Section: Equatable {
-        var verb: String
+        var subcommand: String
         var lines: [String] = []
         var status: Int32 = -1
     }
 
     var sections: [Section] = []
 
-    static let verbs: [[String]] = [
+    static let subcommands: [[String]] = [
         ["info", "--format", "json"], ["queues", "--format", "jsonl"], ["snapshot"], ["history", "--format", "jsonl"],
         ["lost", "--values", "hex", "--format", "jsonl"], ["dlq list", "--format", "jsonl"], ["dlq export"],
         ["digest", "--format", "json"], ["check", "--level", "deep", "--format", "json"], ["dump"],
     ]
 
-    /// Runs every read verb on a store.
+    /// Runs every read subcommand on a store.
     init(store path: String) throws {
-        for words in Self.verbs {
-            let verb = words[0].split(separator: " ").map(String.init)
-            let outcome = try Tool.run(verb + [path] + words.dropFirst())
-            var section = Section(verb: words.joined(separator: " "), status: outcome.isSignalled ? -1 : outcome.status)
-            section.lines = outcome.lines.filter { !$0.isEmpty }.map { Self.lasting($0, verb[0]) }
+        for words in Self.subcommands {
+            let subcommand = words[0].split(separator: " ").map(String.init)
+            let outcome = try Tool.run(subcommand + [path] + words.dropFirst())
+            var section = Section(
+                subcommand: words.joined(separator: " "),
+                status: outcome.isSignalled ? -1 : outcome.status
+            )
+            section.lines = outcome.lines.filter { !$0.isEmpty }.map { Self.lasting($0, subcommand[0]) }
             sections.append(section)
         }
     }
 
     /// Reads a receiver's store.
     init(ledger: AppliedLedger, _ writes: [OutstandingWrite]) async throws {
-        sections.append(Section(verb: "epoch", lines: ["\(ledger.highestEpoch)"], status: 0))
+        sections.append(Section(subcommand: "epoch", lines: ["\(ledger.highestEpoch)"], status: 0))
         let state = try await ledger.read { (state) throws(HoldfastError) in
             var lines: [String] = []
             try state.scan { (key, value) throws(HoldfastError) in
@@ -47,7 +50,7 @@ struct Reading {
             }
             return lines
         }
-        sections.append(Section(verb: "state", lines: state, status: 0))
+        sections.append(Section(subcommand: "state", lines: state, status: 0))
         var standings: [String] = []
         for write in writes {
             let name = "\(write.origin) \(write.incarnation) \(write.sequence)"
@@ -57,7 +60,7 @@ struct Reading {
                 standings.append("\(name) \(error.code)")
             }
         }
-        sections.append(Section(verb: "writes", lines: standings, status: 0))
+        sections.append(Section(subcommand: "writes", lines: standings, status: 0))
     }
 
     private static let fleeting: Set<String> = [
@@ -65,12 +68,12 @@ struct Reading {
     ]
 
     /// A line without the values that depend on the time, the path or a library.
-    private static func lasting(_ line: String, _ verb: String) -> String {
+    private static func lasting(_ line: String, _ subcommand: String) -> String {
         guard let json = try? JSON(parsing: Array(line.utf8)) else { return line }
         var fleeting = Self.fleeting
-        if verb == "queues" || verb == "snapshot" { fleeting.insert("oldestMs") }
+        if subcommand == "queues" || subcommand == "snapshot" { fleeting.insert("oldestMs") }
         // This digest covers lines that name the newest format.
-        if verb == "dump" { fleeting.insert("digest") }
+        if subcommand == "dump" { fleeting.insert("digest") }
         return without(fleeting, json).line
     }
 
@@ -86,14 +89,14 @@ struct Reading {
     // MARK: Text
 
     var text: String {
-        sections.map { "$ \($0.verb)\n" + $0.lines.map { $0 + "\n" }.joined() + "exit \($0.status)\n" }.joined()
+        sections.map { "$ \($0.subcommand)\n" + $0.lines.map { $0 + "\n" }.joined() + "exit \($0.status)\n" }.joined()
     }
 
     /// Parses ``text``.
     init(_ text: String) {
         for line in text.split(separator: "\n") {
             if line.hasPrefix("$ ") {
-                sections.append(Section(verb: String(line.dropFirst(2))))
+                sections.append(Section(subcommand: String(line.dropFirst(2))))
             } else if line.hasPrefix("exit "), let status = Int32(line.dropFirst(5)) {
                 sections[sections.count - 1].status = status
             } else {
@@ -106,16 +109,16 @@ struct Reading {
     ///
     /// An additional member of an object is no difference.
     func difference(from expected: Reading) -> String? {
-        guard sections.map(\.verb) == expected.sections.map(\.verb) else { return "other verbs" }
+        guard sections.map(\.subcommand) == expected.sections.map(\.subcommand) else { return "other subcommands" }
         for (mine, theirs) in zip(sections, expected.sections) {
             guard mine.status == theirs.status else {
-                return "'\(mine.verb)' ended with \(mine.status), not \(theirs.status)"
+                return "'\(mine.subcommand)' ended with \(mine.status), not \(theirs.status)"
             }
             guard mine.lines.count == theirs.lines.count else {
-                return "'\(mine.verb)' printed \(mine.lines.count) lines, not \(theirs.lines.count)"
+                return "'\(mine.subcommand)' printed \(mine.lines.count) lines, not \(theirs.lines.count)"
             }
             for (line, wanted) in zip(mine.lines, theirs.lines) where !Self.says(line, wanted) {
-                return "'\(mine.verb)' printed\n\(line)\nnot\n\(wanted)"
+                return "'\(mine.subcommand)' printed\n\(line)\nnot\n\(wanted)"
             }
         }
         return nil

@@ -140,7 +140,7 @@ struct FuzzRun {
     /// The main function of a child process, which exits with 0 if every property held.
     static func main(_ target: FuzzTarget, seed: UInt64, inputs: Int, seconds: Double, _ path: String) -> Never {
         let note = FuzzNote(path: path)
-        // Keep temporary files in memory, where no disk slows the test down, and drop the output of verbs.
+        // Keep temporary files in memory, where no disk slows the test down, and drop the output of subcommands.
         if unsafe access("/dev/shm", W_OK) == 0 { unsafe setenv("TMPDIR", "/dev/shm", 1) }
         dup2(unsafe open("/dev/null", O_WRONLY), 1)
         dup2(unsafe open(path + ".stderr", O_WRONLY | O_CREAT, 0o600), 2)

@@ -77,7 +77,7 @@ enum StoreTargets {
         }
     }
 
-    /// A check of a store, and the reads of the read verbs.
+    /// A check of a store, and the reads of the read subcommands.
     private static let store = target("store", allowance: 8 << 20) { path, recipe in
         let report: StoreCheck.Report
         do throws(HoldfastError) {
@@ -86,29 +86,29 @@ enum StoreTargets {
             guard !error.message.isEmpty else { throw Broken("no message") }
             return false
         }
-        // Run one verb for each input: parsing and printing take longer than the reads.
+        // Run one subcommand for each input: parsing and printing take longer than the reads.
         let sum = recipe.reduce(0) { $0 + Int($1) }
-        try run(verbs[sum % verbs.count], path)
+        try run(subcommands[sum % subcommands.count], path)
         return report.isClean
     }
 
-    private static let verbs = [
+    private static let subcommands = [
         "info", "info --format prometheus", "queues", "snapshot", "history", "lost --values hex", "dlq list",
         "dlq export", "digest", "dump", "records", "records --reverse --limit 5", "region status us", "doctor",
         "diff", "queues --format table", "history --format table", "lost --format table",
     ]
 
-    /// Runs a read verb in this process; it may refuse the store.
-    private static func run(_ verb: String, _ path: String) throws {
-        var words = verb.split(separator: " ").map(String.init)
+    /// Runs a read subcommand in this process; it may refuse the store.
+    private static func run(_ subcommand: String, _ path: String) throws {
+        var words = subcommand.split(separator: " ").map(String.init)
         words.insert(path, at: ["dlq", "region"].contains(words[0]) ? 2 : 1)
-        if verb == "diff" { words.append(path) }
+        if subcommand == "diff" { words.append(path) }
         try TextTargets.wait { [words] in
             var command: any ParsableCommand
             do {
                 command = try HoldfastTool.parseAsRoot(words)
             } catch {
-                throw Broken("'\(verb)' is no verb: \(error)")
+                throw Broken("'\(subcommand)' is no subcommand: \(error)")
             }
             do {
                 if var asynchronous = command as? any AsyncParsableCommand {
@@ -117,7 +117,7 @@ enum StoreTargets {
                     try command.run()
                 }
             } catch {
-                // The verb refused the store.
+                // The subcommand refused the store.
             }
         }
     }

@@ -270,7 +270,7 @@ enum TextTargets {
             let (dump, store) = (directory.appending("dump"), directory.appending("store"))
             try Data(input).write(to: URL(fileURLWithPath: dump))
             do {
-                guard let load = try Load.parseAsRoot([store, dump]) as? Load else { throw Broken("no verb") }
+                guard let load = try Load.parseAsRoot([store, dump]) as? Load else { throw Broken("no subcommand") }
                 try load.run()
             } catch let error as Broken {
                 throw error

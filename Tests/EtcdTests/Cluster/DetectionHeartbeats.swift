@@ -2,7 +2,6 @@
 import HoldfastTesting
 import Platform
 import RegionFailover
-import Synchronization
 
 /// Sends the heartbeats of all regions of a cluster, and tries the next replica if one does not answer.
 final class DetectionHeartbeats: Sendable {
@@ -29,7 +28,7 @@ final class DetectionHeartbeats: Sendable {
 
     private let cluster: NodeCluster
     private let regions: [RegionID]
-    private let state = Mutex(State())
+    private let state = Lock(State())
 
     init(_ cluster: NodeCluster, _ regions: [RegionID]) {
         self.cluster = cluster

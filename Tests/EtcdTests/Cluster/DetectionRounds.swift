@@ -5,7 +5,6 @@ import Glibc
 import HoldfastTesting
 import Platform
 import RegionFailover
-import Synchronization
 
 /// Rounds of faults on one cluster with automatic failover: members pause, and primaries fall silent.
 struct DetectionRounds: Sendable {
@@ -47,8 +46,8 @@ struct DetectionRounds: Sendable {
 
     /// A number that tasks share.
     private final class Mutable: Sendable {
-        private let number: Mutex<Int>
-        init(_ number: Int) { self.number = Mutex(number) }
+        private let number: Lock<Int>
+        init(_ number: Int) { self.number = Lock(number) }
         var value: Int {
             get { number.withLock { $0 } }
             set { number.withLock { $0 = newValue } }
@@ -238,7 +237,7 @@ struct DetectionRounds: Sendable {
 /// Writes to one region from time to time, so that the log has other commands, and measures the time of each write.
 final class DetectionWriter: Sendable {
     private let cluster: NodeCluster
-    private let state = Mutex((begun: UInt64(0), slowest: UInt64(0)))
+    private let state = Lock((begun: UInt64(0), slowest: UInt64(0)))
 
     init(_ cluster: NodeCluster) { self.cluster = cluster }
 

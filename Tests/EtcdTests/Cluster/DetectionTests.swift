@@ -1,7 +1,7 @@
 #if Etcd
 import TestSupport
 import HoldfastTesting
-import Synchronization
+import Platform
 import Testing
 
 @Suite("Automatic failover, on a real etcd", .serialized, .exclusive, .integration(needs: "etcd")) struct DetectionTests
@@ -50,7 +50,7 @@ private final class Plan: Sendable {
         var results: [DetectionRounds.Result] = []
     }
 
-    private let state: Mutex<State>
+    private let state: Lock<State>
 
     init(_ count: (DetectionRounds.Kind) -> Int, seed: UInt64) {
         var random = SplitMix64(seed: seed)
@@ -59,7 +59,7 @@ private final class Plan: Sendable {
             rounds += (0..<count(kind)).map { DetectionRounds.Round(kind: kind, seed: seed + UInt64($0)) }
         }
         rounds.shuffle(using: &random)
-        state = Mutex(State(rounds: rounds))
+        state = Lock(State(rounds: rounds))
     }
 
     var results: [DetectionRounds.Result] { state.withLock { $0.results } }

@@ -2,7 +2,6 @@
 import Foundation
 import Glibc
 import Platform
-import Synchronization
 import TestSupport
 
 /// One `holdfast-node` process, which can be ended and started again.
@@ -13,7 +12,7 @@ final class Node: Sendable {
     private let directory: String
     private let endpoints: [String]
     private let arguments: [String]
-    private let process = Mutex<ChildProcess?>(nil)
+    private let process = Lock<ChildProcess?>(nil)
 
     /// Creates a node that reaches etcd's members at `endpoints`, and listens on `host`.
     init(

@@ -7,7 +7,6 @@ import HTTPTypes
 import Hummingbird
 import Platform
 import RegionFailover
-import Synchronization
 import ServerAPI
 import TestSupport
 import Testing
@@ -207,7 +206,7 @@ struct NodeTests {
 
     @Test("replicas post a region's queue to its HTTP receiver, in order and from one member at a time")
     func sends() async throws {
-        let received = Mutex<[UInt64]>([])
+        let received = Lock<[UInt64]>([])
         let port = try LoopbackPort.free()
         let server = try APIServer(address: ListenAddress("127.0.0.1:\(port)")) { request in
             let lines = request.body.split(separator: UInt8(ascii: "\n"))

@@ -287,7 +287,7 @@ struct OperatingTests {
         #expect(count == 1)
     }
 
-    @Test("a replica's directory may have the name of a verb") func verbs() throws {
+    @Test("a replica's directory may have the name of a subcommand") func subcommands() throws {
         for directory in ["status", "run", "help", "./r1"] {
             let outcome = try Tool.run(
                 [directory, "--name", "r1", "--etcd", "127.0.0.1:1", "--listen", "nowhere"],

@@ -3,7 +3,7 @@ import TestSupport
 import FoundationEssentials
 @testable import HoldfastNode
 import ServerAPI
-import Synchronization
+import Platform
 
 /// The HTTP receiver of a region, which refuses batches with the key `bad` until ``relent()`` is called.
 final class Receiver: Sendable {
@@ -13,8 +13,8 @@ final class Receiver: Sendable {
 
     /// The state that the server's task and the test share.
     private final class Shared: Sendable {
-        let isStrict = Mutex(true)
-        let taken = Mutex<[UInt64]>([])
+        let isStrict = Lock(true)
+        let taken = Lock<[UInt64]>([])
     }
 
     private struct Write: Decodable {

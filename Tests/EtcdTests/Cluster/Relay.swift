@@ -1,7 +1,7 @@
 #if Etcd
 import NIOCore
 import NIOPosix
-import Synchronization
+import Platform
 
 /// Forwards loopback connections until it is cut; then all data, and new connections, wait until it heals.
 final class Relay: Sendable {
@@ -88,7 +88,7 @@ private final class Gate: Sendable {
         var waiting: [CheckedContinuation<Void, Never>] = []
     }
 
-    private let state = Mutex(State())
+    private let state = Lock(State())
 
     func shut() { state.withLock { $0.isShut = true } }
 

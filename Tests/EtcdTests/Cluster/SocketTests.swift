@@ -10,7 +10,7 @@ import Testing
     .exclusive,
     .integration(needs: "etcd")
 ) struct SocketTests {
-    @Test("each change goes through the log, and the next verb sees it") func verbs() async throws {
+    @Test("each change goes through the log, and the next subcommand sees it") func subcommands() async throws {
         let cluster = try await NodeCluster(members: 1, replicas: 2)
         try await cluster.ask(
             0,

@@ -30,7 +30,7 @@ final class History: Sendable {
         var unknown = 0
     }
 
-    private let content = Mutex(Content())
+    private let content = Lock(Content())
 
     var all: Content { content.withLock { $0 } }
 

@@ -5,14 +5,14 @@ import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
-import Synchronization
+import Platform
 import TestSupport
 import Testing
 
 /// One cluster for all cases of a suite, which ends with the suite; each case has a prefix, and so a log, of its own.
 private struct OneCluster: SuiteTrait, TestScoping {
     @TaskLocal private static var cluster: EtcdCluster?
-    private static let number = Mutex(0)
+    private static let number = Lock(0)
 
     @concurrent func provideScope(
         for test: Test,

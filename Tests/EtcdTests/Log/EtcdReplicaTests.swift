@@ -5,7 +5,6 @@ import HoldfastTesting
 import RaftApply
 import RegionFailover
 import ReplayStore
-import Synchronization
 import TestSupport
 import Testing
 

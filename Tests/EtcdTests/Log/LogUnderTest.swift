@@ -4,7 +4,7 @@ import TestSupport
 import HoldfastTesting
 import RaftApply
 import ReplayStore
-import Synchronization
+import Platform
 import Testing
 
 extension EtcdCluster {
@@ -78,9 +78,9 @@ final class Watched<Value: Sendable>: Sendable {
         var waiting: [(isDone: @Sendable (Value) -> Bool, waiter: CheckedContinuation<Void, Never>)] = []
     }
 
-    private let state: Mutex<State>
+    private let state: Lock<State>
 
-    init(_ value: Value) { state = Mutex(State(value: value)) }
+    init(_ value: Value) { state = Lock(State(value: value)) }
 
     var value: Value { state.withLock { $0.value } }
 

@@ -66,10 +66,10 @@ struct PartTests {
     func unanswered() {
         let refused = CallFailure(effect: .refused, reason: .other, isRetryable: false, message: "no")
         let unknown = CallFailure(effect: .unknown, reason: .deadline, isRetryable: true, message: "late")
-        #expect(Unanswered(last: refused, mayHaveLandedBefore: false).ofWrite.code == .logUnavailable)
-        #expect(Unanswered(last: refused, mayHaveLandedBefore: true).ofWrite.code == .outcomeUnknown)
-        #expect(Unanswered(last: unknown, mayHaveLandedBefore: false).ofWrite.code == .outcomeUnknown)
-        #expect(Unanswered(last: unknown, mayHaveLandedBefore: true).ofRead.code == .logUnavailable)
+        #expect(RequestFailure(last: refused, mayHaveLandedBefore: false).ofWrite.code == .logUnavailable)
+        #expect(RequestFailure(last: refused, mayHaveLandedBefore: true).ofWrite.code == .outcomeUnknown)
+        #expect(RequestFailure(last: unknown, mayHaveLandedBefore: false).ofWrite.code == .outcomeUnknown)
+        #expect(RequestFailure(last: unknown, mayHaveLandedBefore: true).ofRead.code == .logUnavailable)
     }
 
     @Test("endpoints are parsed, and an invalid one is refused")

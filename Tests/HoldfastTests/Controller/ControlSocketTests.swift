@@ -258,7 +258,7 @@ import TextFormats
         (error.neverFits, error.cause, error.reason, error.systemCall) = (true, .damaged, .pages, "c")
         (error.identity, error.floor) = (write(3).identity, write(4).identity)
         let back = try ControlMessage(decoding: ControlMessage(error).encoded().dropFirst(4)).read(HoldfastError.init)
-        #expect(back == error && back.text.told { "\($1)" } == "nothingQueued, difference(from: 2)")
+        #expect(back == error && back.text.rendered { "\($1)" } == "nothingQueued, difference(from: 2)")
     }
 
     @Test("the article names each request with each of its members") func article() throws {

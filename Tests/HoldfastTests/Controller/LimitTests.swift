@@ -1,8 +1,8 @@
 import Holdfast
 import HoldfastTesting
+import Platform
 import ReplayStore
 import StoreTools
-import Synchronization
 import TestSupport
 import Testing
 
@@ -257,5 +257,5 @@ import Testing
 
 /// The positions in the order in which the appends returned.
 private final class Served: Sendable {
-    let positions = Mutex<[UInt64]>([])
+    let positions = Lock<[UInt64]>([])
 }

@@ -4,7 +4,6 @@ import HoldfastTesting
 import Metrics
 import MetricsTestKit
 import ReplayStore
-import Synchronization
 import TestSupport
 import Testing
 

@@ -1,5 +1,5 @@
 import HoldfastTesting
-import Synchronization
+import Platform
 import TestSupport
 import Testing
 
@@ -47,7 +47,7 @@ import Testing
         _ call: @escaping @Sendable () async throws(HoldfastError) -> [AppendReceipt]
     ) async throws -> Result<[AppendReceipt], HoldfastError>? {
         let waiting = deployment.time.sleepers
-        let answer = Mutex<Result<[AppendReceipt], HoldfastError>?>(nil)
+        let answer = Lock<Result<[AppendReceipt], HoldfastError>?>(nil)
         let task = Task {
             do throws(HoldfastError) {
                 let receipts = try await call()

@@ -1,7 +1,7 @@
 import Foundation
 import HoldfastTesting
+import Platform
 import ReplayStore
-import Synchronization
 import TestSupport
 import Testing
 

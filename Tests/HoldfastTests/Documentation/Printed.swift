@@ -1,9 +1,9 @@
-import Synchronization
+import Platform
 
 /// What an example prints, in place of standard output.
 final class Printed: Sendable {
     @TaskLocal static var current: Printed?
-    let lines = Mutex<[String]>([])
+    let lines = Lock<[String]>([])
 }
 
 /// Records the line while an example runs, and prints it in any other test.

@@ -110,7 +110,7 @@ private struct Told: Sendable, CustomTestStringConvertible {
         #expect(found.isEmpty == (told.text == nil), "\(found)")
         #expect(found.allSatisfy { $0.kind == .controller }, "\(found)")
         if let text = told.text { #expect(found.contains { $0.detail.contains(text) }, "\(found)") }
-        let calls = verifier.settledCalls
+        let calls = verifier.interruptedCalls
         #expect(calls.new == (told.testDescription.hasSuffix("as a whole") ? 1 : 0))
     }
 }

@@ -1,7 +1,7 @@
 import Foundation
 import Holdfast
 import HoldfastTesting
-import Synchronization
+import Platform
 import TestSupport
 import Testing
 
@@ -114,7 +114,7 @@ import Testing
                 if isCommitted { committed += values }
             }
             // Interrupt the relay at one of its statements, or not at all.
-            let statements = Mutex(Int.random(in: 0...5, using: &random))
+            let statements = Lock(Int.random(in: 0...5, using: &random))
             _ = try? await OutboxTable.relay(
                 from: "us",
                 query: { statement in
@@ -155,7 +155,7 @@ import Testing
             let insertion = try OutboxTable.insertion(key: [1], value: [UInt8](repeating: 7, count: size))
             for statement in insertion { try connection.run(statement) }
         }
-        let calls = Mutex<[[Int]]>([])
+        let calls = Lock<[[Int]]>([])
         while try await OutboxTable.relay(
             from: "us",
             query: connection.run,

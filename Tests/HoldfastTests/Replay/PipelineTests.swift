@@ -1,5 +1,5 @@
 import HoldfastTesting
-import Synchronization
+import Platform
 import TestSupport
 import Testing
 
@@ -10,17 +10,17 @@ import Testing
 
     /// A region whose processes share one database, and a network that loses, repeats and reorders requests.
     private final class Region: NegotiatingTarget {
-        let applied = Mutex<[UInt64]>([])
-        let pipelined = Mutex(0)
-        private let seen = Mutex<Set<UInt64>>([])
-        private let processes: Mutex<[BatchReceiver]>
-        private let faults: Mutex<SplitMix64>
+        let applied = Lock<[UInt64]>([])
+        let pipelined = Lock(0)
+        private let seen = Lock<Set<UInt64>>([])
+        private let processes: Lock<[BatchReceiver]>
+        private let faults: Lock<SplitMix64>
         private let isFaulty: Bool
         private let refused: UInt64?
 
         init(processes count: Int = 1, faultSeed: UInt64? = nil, refusing refused: UInt64? = nil) {
-            processes = Mutex((0..<count).map { _ in BatchReceiver() })
-            faults = Mutex(SplitMix64(seed: faultSeed ?? 0))
+            processes = Lock((0..<count).map { _ in BatchReceiver() })
+            faults = Lock(SplitMix64(seed: faultSeed ?? 0))
             (self.refused, isFaulty) = (refused, faultSeed != nil)
         }
 
@@ -59,7 +59,7 @@ import Testing
 
     /// A region that responds at once up to a position, and then never.
     private final class StalledRegion: NegotiatingTarget {
-        let stalled = Mutex<[ReplayBatch]>([])
+        let stalled = Lock<[ReplayBatch]>([])
         private let through: UInt64
 
         init(after through: UInt64) { self.through = through }

@@ -1,4 +1,5 @@
 import HoldfastTesting
+import Platform
 import ReplayFormat
 import Synchronization
 import TestSupport
@@ -308,7 +309,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
         fewer.regions.removeAll { $0 == region }
         let received = Received()
         let isAway = Atomic(false)
-        let attempts = Mutex<[Int]>([])
+        let attempts = Lock<[Int]>([])
         let sink: ReplaySink = { batch in
             attempts.withLock { $0.append(batch.attempt) }
             if isAway.load(ordering: .relaxed) { throw RegionUnavailable("away") }

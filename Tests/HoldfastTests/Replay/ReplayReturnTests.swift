@@ -1,4 +1,5 @@
 import HoldfastTesting
+import Platform
 import Synchronization
 import TestSupport
 import Testing
@@ -56,7 +57,7 @@ private let patient = ReplaySettings(backoffBaseMilliseconds: 30_000, backoffMax
         let controller = deployment.controller
         let received = Received()
         let isAway = Atomic(false)
-        let sizes = Mutex<[Int]>([])
+        let sizes = Lock<[Int]>([])
         let sink: ReplaySink = { batch in
             sizes.withLock { $0.append(batch.entries.count) }
             if isAway.load(ordering: .relaxed) { throw RegionUnavailable("connection refused", isUnreachable: true) }
@@ -117,7 +118,7 @@ private let patient = ReplaySettings(backoffBaseMilliseconds: 30_000, backoffMax
         let deployment = try await Deployment(source: time)
         let controller = deployment.controller
         try await controller.append([write(1)], to: region)
-        let sends = Mutex(0)
+        let sends = Lock(0)
         let received = Received()
         let sink: ReplaySink = { batch in
             let isFirst = sends.withLock {
@@ -146,7 +147,7 @@ private let patient = ReplaySettings(backoffBaseMilliseconds: 30_000, backoffMax
         settings.attemptsMax = 1000
         try await controller.setReplaySettings(settings, for: region)
         try await controller.append([write(1)], to: region)
-        let sends = Mutex(0)
+        let sends = Lock(0)
         let sink: ReplaySink = { _ in
             sends.withLock { $0 += 1 }
             throw Refusal()
@@ -165,7 +166,7 @@ private let patient = ReplaySettings(backoffBaseMilliseconds: 30_000, backoffMax
         let deployment = try await Deployment(source: time)
         let controller = deployment.controller
         try await controller.append([write(1)], to: region)
-        let sends = Mutex(0)
+        let sends = Lock(0)
         let received = Received()
         let sink: ReplaySink = { batch in
             let number = sends.withLock {

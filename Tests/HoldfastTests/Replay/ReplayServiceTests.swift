@@ -1,5 +1,6 @@
 import Holdfast
 import HoldfastTesting
+import Platform
 import ReplayStore
 import StoreTools
 import Synchronization
@@ -39,9 +40,9 @@ private struct Refusal: Error, CustomStringConvertible {
         let controller = deployment.controller
         try await controller.setReplaySettings(impatient, for: "eu-west-1")
         try await controller.append((1...1500).map { write($0) }, to: "eu-west-1")
-        let random = Mutex(SplitMix64(seed: seed))
+        let random = Lock(SplitMix64(seed: seed))
         let received = Received()
-        let repeated = Mutex(0)
+        let repeated = Lock(0)
         let sink: ReplaySink = { batch in
             // It fails before or after it has accepted the entries.
             let dice = random.withLock { Int.random(in: 0..<10, using: &$0) }
@@ -75,7 +76,7 @@ private struct Refusal: Error, CustomStringConvertible {
         try await controller.setReplaySettings(settings, for: "eu-west-1")
         try await controller.append((1...1000).map { write($0) }, to: "eu-west-1")
         let received = Received()
-        let sends = Mutex(0)
+        let sends = Lock(0)
         let sink: ReplaySink = { batch in
             sends.withLock { $0 += 1 }
             if batch.entries.contains(where: { $0.write.sequence == poison }) { throw Refusal(description: "no room") }
@@ -166,7 +167,7 @@ private struct Refusal: Error, CustomStringConvertible {
         settings.exhaustion = .park
         try await controller.setReplaySettings(settings, for: "eu-west-1")
         try await controller.append((1...5).map { write($0) }, to: "eu-west-1")
-        let sends = Mutex(0)
+        let sends = Lock(0)
         let received = Received()
         let sink: ReplaySink = { batch in
             if sends.withLock({
@@ -189,7 +190,7 @@ private struct Refusal: Error, CustomStringConvertible {
         var controller = deployment.controller
         try await controller.setReplaySettings(impatient, for: "eu-west-1")
         try await controller.append([write(1)], to: "eu-west-1")
-        let attempts = Mutex<[Int]>([])
+        let attempts = Lock<[Int]>([])
         let sink: ReplaySink = { batch in
             attempts.withLock { $0.append(batch.attempt) }
             throw Refusal(description: "no")
@@ -220,7 +221,7 @@ private struct Refusal: Error, CustomStringConvertible {
         let controller = deployment.controller
         try await controller.setReplaySettings(ReplaySettings(timeoutMilliseconds: 5000), for: "eu-west-1")
         try await controller.append((1...3).map { write($0) }, to: "eu-west-1")
-        let running = Mutex((now: 0, most: 0, ended: 0))
+        let running = Lock((now: 0, most: 0, ended: 0))
         let received = Received()
         let sink: ReplaySink = { batch in
             running.withLock {

@@ -1,5 +1,5 @@
 import HoldfastTesting
-import Synchronization
+import Platform
 import TestSupport
 import Testing
 
@@ -16,7 +16,7 @@ import Testing
         }
         try await set(10)
         try await controller.append((1...20_000).map { write($0) }, to: region)
-        let deliveries = Mutex<[(at: Int64, entries: Int)]>([])
+        let deliveries = Lock<[(at: Int64, entries: Int)]>([])
         let sink: ReplaySink = { batch in
             deliveries.withLock { $0.append((time.elapsedMilliseconds, batch.entries.count)) }
         }

@@ -1,5 +1,5 @@
 import HoldfastTesting
-import Synchronization
+import Platform
 import TestSupport
 import Testing
 
@@ -16,7 +16,7 @@ import Testing
             SELECT 1, n, \(OutstandingWrite.Kind.put.rawValue), 1, 2, 'aw==', 'dg==' FROM numbers
             """
         )
-        let calls = Mutex<(appended: [UInt64], refused: Int)>(([], 0))
+        let calls = Lock<(appended: [UInt64], refused: Int)>(([], 0))
         let relay = OutboxRelay("us", to: ["eu"], database.outbox, LogLines().logger, time: ManualTime()) { writes, _ in
             try calls.withLock { calls in
                 guard writes.count > 700 else {

@@ -3,8 +3,8 @@ import Glibc
 import Holdfast
 import HoldfastTesting
 import Logging
+import Platform
 import ServiceLifecycle
-import Synchronization
 import TestSupport
 import Testing
 
@@ -59,7 +59,7 @@ import Testing
         }
         try await controller.append(writes, to: "eu")
         let began = AsyncStream.makeStream(of: Void.self)
-        let received = Mutex(0)
+        let received = Lock(0)
         let replay = ReplayService(
             controller,
             sinks: [

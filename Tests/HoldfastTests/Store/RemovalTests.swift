@@ -1,8 +1,8 @@
 import HoldfastTesting
+import Platform
 import RegionFailover
 import ReplayFormat
 import StoreTools
-import Synchronization
 import TestSupport
 import Testing
 
@@ -58,7 +58,7 @@ private struct QueueModel {
     {
         let queue = try await controller.store.statistics(of: "eu").queue
         let command = FailoverCommand.remove(action, positions, of: "eu", queue: queue)
-        return try await LocalQueues(controller).perform(command, adding: []).settled.count
+        return try await LocalQueues(controller).perform(command, adding: []).processed.count
     }
 
     @Test(
@@ -190,7 +190,7 @@ private struct QueueModel {
         try await remove(.drop, Array(3...250), controller)
         let settings = ReplaySettings(batchEntriesMax: 8, backoffBaseMilliseconds: 1, attemptsMax: 1, exhaustion: .park)
         try await controller.setReplaySettings(settings, for: "eu")
-        let received = Mutex<[UInt64]>([])
+        let received = Lock<[UInt64]>([])
         let sink: ReplaySink = { batch in
             if batch.entries.contains(where: { $0.position == 2 }) { throw Refused() }
             received.withLock { $0 += batch.entries.map(\.position) }

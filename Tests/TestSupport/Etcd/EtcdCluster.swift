@@ -2,7 +2,6 @@ private import Foundation
 private import Glibc
 public import HoldfastTesting
 private import Platform
-private import Synchronization
 
 /// A real etcd cluster for one test: processes on loopback, with their data in a temporary directory.
 ///
@@ -36,8 +35,8 @@ public final class EtcdCluster: Sendable {
     /// The certificates; nil without TLS.
     public let certificates: EtcdCertificates?
     private let options: Options
-    private let current: Mutex<[EtcdMember]>
-    private let user = Mutex<String?>(nil)
+    private let current: Lock<[EtcdMember]>
+    private let user = Lock<String?>(nil)
 
     /// Starts a cluster, and returns when every member is healthy.
     ///
@@ -54,7 +53,7 @@ public final class EtcdCluster: Sendable {
         self.directory = directory
         self.certificates = certificates
         self.options = options
-        current = Mutex(addresses.map { EtcdMember($0, among: addresses, in: directory, certificates, options) })
+        current = Lock(addresses.map { EtcdMember($0, among: addresses, in: directory, certificates, options) })
         for number in members.indices { try start(number) }
         try await waitUntilHealthy()
     }
@@ -210,7 +209,7 @@ public final class EtcdCluster: Sendable {
 ///
 /// So a member that was killed finds its port free again.
 public enum LoopbackPort {
-    private static let given = Mutex<Set<UInt16>>([])
+    private static let given = Lock<Set<UInt16>>([])
 
     /// A port that this function has not returned before in this process.
     ///

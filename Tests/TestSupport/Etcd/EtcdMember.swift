@@ -2,7 +2,6 @@ private import Foundation
 private import Glibc
 internal import HoldfastTesting
 private import Platform
-private import Synchronization
 
 /// One etcd process, which can be ended and started again.
 final class EtcdMember: Sendable {
@@ -19,7 +18,7 @@ final class EtcdMember: Sendable {
     private let program: String
     private let directory: TemporaryDirectory
     private let arguments: [String]
-    private let process = Mutex<ChildProcess?>(nil)
+    private let process = Lock<ChildProcess?>(nil)
 
     /// Describes a member of a new cluster, or one that joins an existing cluster.
     init(

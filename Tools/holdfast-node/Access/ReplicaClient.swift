@@ -24,7 +24,7 @@ struct ReplicaClient: Sendable {
 
     /// Returns the status code and the complete body of the response.
     func read(_ url: URL, atMost milliseconds: Int64) async throws(Failure) -> (status: Int, body: [UInt8]) {
-        let answer = await within(milliseconds) { () -> Result<(status: Int, body: [UInt8]), Failure>? in
+        let response = await within(milliseconds) { () -> Result<(status: Int, body: [UInt8]), Failure>? in
             var body: [UInt8] = []
             do throws(Failure) {
                 let status = try await get(url) { body += $0.readableBytesView }
@@ -33,8 +33,8 @@ struct ReplicaClient: Sendable {
                 return .failure(error)
             }
         }
-        guard let answer else { throw Failure(description: "no response within \(milliseconds / 1000) seconds") }
-        return try answer.get()
+        guard let response else { throw Failure(description: "no response within \(milliseconds / 1000) seconds") }
+        return try response.get()
     }
 
     /// Streams the response body to `take`, and returns the status code.

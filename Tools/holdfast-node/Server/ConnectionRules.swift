@@ -30,7 +30,7 @@ final class ConnectionRules: ChannelDuplexHandler {
     /// The error response for a connection that exceeds the connection limit; nil if requests are served normally.
     private let refusal: BadRequest?
     /// The requests whose responses are not complete yet, in order of arrival.
-    private var unanswered: [(version: HTTPVersion, isKeptAlive: Bool)] = []
+    private var pendingRequests: [(version: HTTPVersion, isKeptAlive: Bool)] = []
     private var arrival = Arrival.nothing
     private var arrivedAt = NIODeadline.now()
     /// Whether the connection is closed after the current response.
@@ -59,7 +59,7 @@ final class ConnectionRules: ChannelDuplexHandler {
         switch unwrapInboundIn(data) {
         case .head(var head):
             arrival = .head
-            unanswered.append((head.version, head.isKeepAlive))
+            pendingRequests.append((head.version, head.isKeepAlive))
             if let refusal { return refuse(refusal, context) }
             // Normalise the request to `Connection: close`, because Hummingbird closes the connection only for exactly
             // this header.
@@ -75,7 +75,7 @@ final class ConnectionRules: ChannelDuplexHandler {
     func channelReadComplete(context: ChannelHandlerContext) {
         arrivedAt = .now()
         // Data has arrived, but not yet a complete request head.
-        if arrival == .nothing, unanswered.isEmpty { arrival = .part }
+        if arrival == .nothing, pendingRequests.isEmpty { arrival = .part }
         if arrival != .nothing, stallTimer == nil { checkForStall(context) }
         context.fireChannelReadComplete()
     }
@@ -91,7 +91,7 @@ final class ConnectionRules: ChannelDuplexHandler {
         stallTimer = context.eventLoop.assumeIsolated().scheduleTask(deadline: arrivedAt + limit) { [self] in
             stallTimer = nil
             guard arrival != .nothing, !isOver else { return }
-            if unanswered.count > (arrival == .head ? 1 : 0) {
+            if pendingRequests.count > (arrival == .head ? 1 : 0) {
                 // An earlier pipelined request is still being handled, so the client is not at fault.
                 arrivedAt = .now()
             } else if arrivedAt + limit <= .now() {
@@ -122,14 +122,14 @@ final class ConnectionRules: ChannelDuplexHandler {
         }
         switch unwrapOutboundIn(data) {
         case .head(let head) where head.status.code < 200:
-            if unanswered.first?.version == .http1_0 {
+            if pendingRequests.first?.version == .http1_0 {
                 // HTTP/1.0 has no informational (1xx) responses.
                 promise?.succeed()
             } else {
                 context.write(data, promise: promise)
             }
         case .head(var head):
-            let request = unanswered.first ?? (.http1_1, false)
+            let request = pendingRequests.first ?? (.http1_1, false)
             isLast = !request.isKeptAlive || !head.isKeepAlive
             head.version = request.version
             if isLast || head.version == .http1_0 {
@@ -138,7 +138,7 @@ final class ConnectionRules: ChannelDuplexHandler {
             context.write(wrapOutboundOut(.head(head)), promise: promise)
         case .body: context.write(data, promise: promise)
         case .end:
-            if !unanswered.isEmpty { unanswered.removeFirst() }
+            if !pendingRequests.isEmpty { pendingRequests.removeFirst() }
             guard isLast else { return context.write(data, promise: promise) }
             finish(context, promise)
         }

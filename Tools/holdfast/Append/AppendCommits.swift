@@ -123,21 +123,21 @@ final class AppendCommits {
     func finish() async throws {
         guard let commit = running.withLock({ $0 }) else { return }
         defer { running.withLock { $0 = nil } }
-        let answer: (receipts: [AppendReceipt], isPipeClosed: Bool)
+        let response: (receipts: [AppendReceipt], isPipeClosed: Bool)
         do {
-            answer = try await commit.value
+            response = try await commit.value
         } catch let unprinted as Failure {
             // The writes are queued; only printing their acknowledgement has failed.
             kept.submitted = []
             throw unprinted
         }
-        let duplicates = Set(answer.receipts.flatMap(\.duplicates))
+        let duplicates = Set(response.receipts.flatMap(\.duplicates))
         for item in kept.submitted where item.isEntry && duplicates.contains(item.index) {
             onDuplicateEntry(item.object)
         }
         (kept.submitted, finished) = ([], submitted)
-        if answer.isPipeClosed { call.printsAcks = false }
-        for index in totals.indices { totals[index].add(answer.receipts[index]) }
+        if response.isPipeClosed { call.printsAcks = false }
+        for index in totals.indices { totals[index].add(response.receipts[index]) }
     }
 }
 
@@ -183,7 +183,7 @@ struct AppendCall: Sendable {
         let before = first.line > 1 ? "; the earlier lines are queued" : ""
         let next = first.line > 1 && areNew ? ". Next time, give only the input from \(first.name.lowercased()) on" : ""
         var named = error
-        named.message = error.text.told { words, meaning in
+        named.message = error.text.rendered { words, meaning in
             switch meaning {
             case .nothingQueued: "\(those) queued\(before)\(next)"
             case .place: ""

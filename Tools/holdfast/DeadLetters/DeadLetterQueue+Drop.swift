@@ -32,7 +32,8 @@ extension DeadLetterQueue {
             let (selection, found) = try changed.find()
             guard yes else { return try printPlan(selection, found) }
             let (dropped, left) = try await argument.withStore { store in
-                let dropped = try await store.execute(.dropDead(region, selection.letters(found), below: .max)).settled
+                let dropped = try await store.execute(.dropDead(region, selection.letters(found), below: .max))
+                    .processed
                     .count
                 return (dropped, try await store.statistics(of: region).dead)
             }

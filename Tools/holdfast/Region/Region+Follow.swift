@@ -79,16 +79,18 @@ extension Region {
             if !waits { System.sleep(milliseconds: 1000) }
             var reason = "No service has the store open."
             do throws(HoldfastError) {
-                if let client = try StoreLocation(path.given).connect(within: Self.answerMilliseconds) {
+                if let client = try StoreLocation(path.given).connect(within: Self.responseTimeoutMilliseconds) {
                     // A replica serves a 'lead' request from its local state, even if it is cut off from the log. Send
                     // a read barrier ('look') first, which fails in that case.
-                    if client.isReplica { _ = try client.ask(ControlMessage("look"), within: Self.answerMilliseconds) }
-                    service.answers()
+                    if client.isReplica {
+                        _ = try client.ask(ControlMessage("look"), within: Self.responseTimeoutMilliseconds)
+                    }
+                    service.noteResponse()
                     let request = ControlMessage(
                         "lead",
-                        ["after": lead.epoch, "waitMs": waits ? Self.answerMilliseconds : 0]
+                        ["after": lead.epoch, "waitMs": waits ? Self.responseTimeoutMilliseconds : 0]
                     )
-                    return try client.ask(request, within: 2 * Self.answerMilliseconds).read(Lead.init)
+                    return try client.ask(request, within: 2 * Self.responseTimeoutMilliseconds).read(Lead.init)
                 }
             } catch {
                 let hasEnded = error.code == .closed || error.code == .outcomeUnknown
@@ -99,7 +101,7 @@ extension Region {
             return (try? Self.lead(in: StoreLocation(path.given).openReader())) ?? lead
         }
 
-        private static let answerMilliseconds: Int64 = 5000
+        private static let responseTimeoutMilliseconds: Int64 = 5000
 
         /// Runs the `--exec` command, if there is one; returns false if it fails or times out.
         private func follow(_ lead: Lead) async -> Bool {
@@ -143,7 +145,7 @@ private struct ServiceState {
 
     init(isExpected: Bool) { self.isExpected = isExpected }
 
-    mutating func answers() {
+    mutating func noteResponse() {
         if isStale { report("The service is responding again, and the reported primary is current.", isStale: false) }
         isExpected = true
     }

@@ -102,7 +102,7 @@ struct QueueMove {
             held.insert(IdentityRange(letter.write.identity))
             return true
         }
-        held.settle()
+        held.normalize()
         return held
     }
 
@@ -150,7 +150,7 @@ struct QueueMove {
                 try scan.checkDamage(others: "unchanged")
                 guard !writes.isEmpty else { return (moved, duplicates) }
                 duplicates += try await append(writes, to: to)
-                moved += try await from.execute(.remove(RemovalStep(intent, [last...last]))).settled.count
+                moved += try await from.execute(.remove(RemovalStep(intent, [last...last]))).processed.count
                 rest.from = last + 1
                 StoreProgress.note(.remove, moved, of: tally.entries)
             }

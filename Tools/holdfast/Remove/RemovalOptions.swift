@@ -151,7 +151,7 @@ struct RemovalOptions: ParsableArguments {
             for positions in steps.all {
                 do throws(HoldfastError) {
                     let command = FailoverCommand.remove(RemovalStep(intent, positions))
-                    removed += try await store.execute(command, ["epoch": epoch.ifEpoch]).settled.count
+                    removed += try await store.execute(command, ["epoch": epoch.ifEpoch]).processed.count
                 } catch {
                     var failure = Failure(error.at(argument.store))
                     if removed > 0 {

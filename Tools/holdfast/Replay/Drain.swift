@@ -132,7 +132,7 @@ struct Drain: AsyncParsableCommand {
             failure = error
         }
         do {
-            let isOnDisk = try output.settle()
+            let isOnDisk = try output.waitUntilSafe()
             guard failure != nil else { return (entries.count, nil) }
             // After a failed write, as on a full disk, the complete lines of a synced JSON lines file still count as
             // safe. An incomplete table or JSON array cannot be used, so none of its entries count.

@@ -107,7 +107,7 @@ final class ReplayRun: Sendable {
     /// Returns when the replay should stop: the queue is empty, the replay is paused, standard output is closed, or no
     /// entry leaves the queue for too long.
     private func watch() async -> Event {
-        var told: Pause?
+        var reportedPause: Pause?
         var trouble: StoreFailure?
         var head: UInt64?
         var since = System.monotonicNanoseconds
@@ -128,8 +128,8 @@ final class ReplayRun: Sendable {
             if let error = lasting(&trouble) { return .stop(.storeFailed(error)) }
             let pause = Pause(queue, now: turns.now)
             if once, let pause { return .stop(.paused(pause.reason)) }
-            if let pause, pause != told { receiver.report(pause) }
-            told = pause
+            if let pause, pause != reportedPause { receiver.report(pause) }
+            reportedPause = pause
             let now = System.monotonicNanoseconds
             if queue.entries == 0 || pause != nil || queue.headPosition != head {
                 (head, since) = (queue.headPosition, now)

@@ -35,12 +35,12 @@ final class PluggedEngine: ConsensusEngine {
         /// The process that has claimed the leadership last, and when this member learned of it.
         var leader: (process: UInt64, at: Int64)
         /// This process's proposals that the engine has not delivered yet, keyed by the hash of their bytes.
-        var expected: [Hash128: AsyncStream<Answer>.Continuation] = [:]
+        var expected: [Hash128: AsyncStream<IndexResult>.Continuation] = [:]
         /// When `forceCommit` last proposed a no-op, in milliseconds of the monotonic clock.
         var commitForcedAt: Int64 = 0
     }
 
-    private typealias Answer = Result<UInt64, any Error>
+    private typealias IndexResult = Result<UInt64, any Error>
 
     /// How long a member may go without reporting before it is considered removed.
     private static let goneMilliseconds: Int64 = 600_000
@@ -101,7 +101,7 @@ final class PluggedEngine: ConsensusEngine {
         guard let connection = state.withLock({ $0.connection }), let readIndex = connection.readIndex else {
             return try await send(Self.read())
         }
-        let index = try await answer { $0.yield(.success(try await readIndex())) }
+        let index = try await waitForIndex { $0.yield(.success(try await readIndex())) }
         if handed.last < index { Task { await forceCommit(connection) { self.handed.last < index } } }
         return index
     }
@@ -123,8 +123,8 @@ final class PluggedEngine: ConsensusEngine {
         }
         let (before, key) = (stateMachine.applied.index, XXH3.hash128(entry.span))
         defer { state.withLock { $0.expected[key] = nil } }
-        let index = try await answer { answer in
-            self.state.withLock { $0.expected[key] = answer }
+        let index = try await waitForIndex { continuation in
+            self.state.withLock { $0.expected[key] = continuation }
             try await connection.propose(entry)
             await self.forceCommit(connection) { self.state.withLock { $0.expected[key] != nil } }
         }
@@ -164,23 +164,23 @@ final class PluggedEngine: ConsensusEngine {
     private static let lostMilliseconds: Int64 = 2500
 
     /// Waits for a response from the engine, with a timeout because the response may never arrive.
-    private func answer(
-        _ body: @escaping @Sendable (AsyncStream<Answer>.Continuation) async throws -> Void
+    private func waitForIndex(
+        _ body: @escaping @Sendable (AsyncStream<IndexResult>.Continuation) async throws -> Void
     ) async throws(HoldfastError) -> UInt64 {
-        let (answers, answer) = AsyncStream<Answer>.makeStream()
+        let (results, continuation) = AsyncStream<IndexResult>.makeStream()
         let call = Task {
-            do { try await body(answer) } catch { answer.yield(.failure(error)) }
+            do { try await body(continuation) } catch { continuation.yield(.failure(error)) }
         }
         let timer = Task { [source, options] in
             try await source.sleep(milliseconds: min(Self.lostMilliseconds, options.proposalMilliseconds / 4))
-            answer.finish()
+            continuation.finish()
         }
         defer {
             call.cancel()
             timer.cancel()
         }
-        for await answer in answers {
-            switch answer {
+        for await result in results {
+            switch result {
             case .success(let index): return index
             case .failure(let error as HoldfastError) where [.notLeader, .logUnavailable].contains(error.code):
                 throw Self.error(.logUnavailable, error.message)
@@ -195,7 +195,7 @@ final class PluggedEngine: ConsensusEngine {
     }
 
     /// Gives each caller that is waiting for one of these entries the log index at which its entry was committed.
-    func answer(_ entries: [LogEntry]) {
+    func resolve(_ entries: [LogEntry]) {
         guard state.withLock({ !$0.expected.isEmpty }) else { return }
         for entry in entries {
             let key = XXH3.hash128(entry.command.span)

@@ -24,7 +24,7 @@ extension Replica {
     }
 
     private func take(_ entries: [LogEntry], of engine: PluggedEngine) async throws(HoldfastError) {
-        engine.answer(entries)
+        engine.resolve(entries)
         // Skip empty entries, which are internal to the engine, and control entries (notes), which are handled below.
         let commands = entries.filter { !$0.command.isEmpty && !PluggedEngine.isNote($0) }
         if let first = commands.first {

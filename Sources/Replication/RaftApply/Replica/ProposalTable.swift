@@ -5,7 +5,7 @@ internal import ReplayStore
 /// Tracks this process's in-flight proposals, limits their number and size, and delivers their outcomes.
 final class ProposalTable: Sendable {
     /// How the wait for a proposal ended.
-    enum Answer: Sendable {
+    enum Resolution: Sendable {
         case outcome(ProposalOutcome)
         /// The replica may have applied the command without delivering its outcome, so the caller must propose it
         /// again.
@@ -19,7 +19,7 @@ final class ProposalTable: Sendable {
     private struct Waiter: Sendable {
         var number: UInt64
         var deadline: Int64
-        var continuation: CheckedContinuation<Answer, Never>
+        var continuation: CheckedContinuation<Resolution, Never>
     }
 
     private struct State: Sendable {
@@ -33,7 +33,7 @@ final class ProposalTable: Sendable {
         /// Whether the task that times out overdue waits is running.
         var isTimed = false
         /// The result of every wait once the replica has stopped.
-        var ending: Answer?
+        var ending: Resolution?
     }
 
     private let state = Lock(State())
@@ -80,7 +80,7 @@ final class ProposalTable: Sendable {
     /// Delivers the outcome of an entry to the task that waits for it.
     func resolve(_ entry: AppliedEntry) {
         guard let id = entry.id else { return }
-        let waiter = state.withLock { state -> CheckedContinuation<Answer, Never>? in
+        let waiter = state.withLock { state -> CheckedContinuation<Resolution, Never>? in
             guard state.expected.contains(id) else { return nil }
             if let waiter = state.waiting.removeValue(forKey: id) { return waiter.continuation }
             state.early[id] = entry.outcome
@@ -98,25 +98,25 @@ final class ProposalTable: Sendable {
         finish(.ended(failure))
     }
 
-    private func finish(_ answer: Answer) {
+    private func finish(_ resolution: Resolution) {
         let waiting = state.withLock { state in
             defer { state.waiting = [:] }
             return state.waiting
         }
-        for waiter in waiting.values { waiter.continuation.resume(returning: answer) }
+        for waiter in waiting.values { waiter.continuation.resume(returning: resolution) }
     }
 
     /// Waits for the outcome of a proposal, after `expect(_:)`.
     ///
     /// The wait also ends when the task is cancelled, and soon after `deadline`, on the clock of `source`.
-    func wait(for id: ProposalID, until deadline: Int64, _ source: any TimeSource) async -> Answer {
+    func wait(for id: ProposalID, until deadline: Int64, _ source: any TimeSource) async -> Resolution {
         let number = state.withLock { state in
             state.next += 1
             return state.next
         }
         return await withTaskCancellationHandler {
             await withCheckedContinuation { continuation in
-                let (now, isTimed) = state.withLock { state -> (Answer?, Bool) in
+                let (now, isTimed) = state.withLock { state -> (Resolution?, Bool) in
                     if let outcome = state.early.removeValue(forKey: id) { return (.outcome(outcome), true) }
                     if let ending = state.ending { return (ending, true) }
                     if Task.isCancelled { return (.timeout, true) }

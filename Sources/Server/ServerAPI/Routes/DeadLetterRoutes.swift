@@ -99,7 +99,7 @@ private struct DeadLetterRequest {
 
     func drop() async throws -> JSON {
         let store = try await checkedStore()
-        let dropped = try await api.perform(.dropDead(region, selection, below: .max), request).settled.count
+        let dropped = try await api.perform(.dropDead(region, selection, below: .max), request).processed.count
         return try await answer(["dropped": dropped], store)
     }
 

@@ -144,7 +144,7 @@ extension Route {
                 cause: LeadCause(by: request.caller, reason: query["reason"] ?? "")
             )
             let outcome = try await api.perform(.remove(RemovalStep(intent, positions.map { $0...$0 })), request)
-            return .json(.object([("region", region.json), ("removed", try outcome.settled.count.json)]))
+            return .json(.object([("region", region.json), ("removed", try outcome.processed.count.json)]))
         },
         .get(
             "/limits",

@@ -10,8 +10,8 @@ extension Route {
         .post("/link", .write, "Executes a message of an HTTPLink.", [], body: message, returns: message) {
             api,
             request in
-            let answer = await api.backend.target?.answer(linked: request.body)
-            return APIResponse(type: "text/plain", answer ?? ControlMessage(.awaitsConfigure).linked)
+            let response = await api.backend.target?.answer(linked: request.body)
+            return APIResponse(type: "text/plain", response ?? ControlMessage(.awaitsConfigure).linked)
         },
         .post(
             "/control",

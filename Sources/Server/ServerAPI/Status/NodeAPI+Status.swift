@@ -68,13 +68,13 @@ extension NodeAPI {
 
     /// The delivery results by region, from the node that delivers; nil if that node cannot be reached.
     private func sends(_ progress: ClusterProgress?, _ queues: [QueueStatistics]) async -> [String: JSON]? {
-        var answer: JSON?
+        var response: JSON?
         if backend.isSending {
-            answer = deliveries.json(queues)
+            response = deliveries.json(queues)
         } else if let address = progress?.members.first(where: { $0.report.member == progress?.leader })?.address {
-            answer = await backend.replicated?.cluster.get(address + "/deliveries", within: Self.leaderMilliseconds)
+            response = await backend.replicated?.cluster.get(address + "/deliveries", within: Self.leaderMilliseconds)
         }
-        guard let regions = answer?.elements else { return nil }
+        guard let regions = response?.elements else { return nil }
         return Dictionary(
             regions.compactMap { region in region.members?["region"]?.stringValue.map { ($0, region) } },
             uniquingKeysWith: { first, _ in first }

@@ -80,47 +80,47 @@ extension ReplayStore {
         below end: UInt64,
         now: Timestamp,
         if check: @escaping @Sendable (inout StoreTransaction) throws(HoldfastError) -> Void = { _ in }
-    ) async throws(HoldfastError) -> StoreTransaction.Settled {
+    ) async throws(HoldfastError) -> StoreTransaction.Processed {
         var before: (queue: UInt32, positions: [UInt64])?
         while true {
             let (queue, chosen) = try await read { (view) throws(HoldfastError) in
                 guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
                 return (row.number, try view.choose(selection, below: end, of: region, queue: row.number))
             }
-            guard !chosen.rows.isEmpty else { return StoreTransaction.Settled(count: 0, isLast: true) }
+            guard !chosen.rows.isEmpty else { return StoreTransaction.Processed(count: 0, isLast: true) }
             let retry = DeadLetterRetry(chosen, queue, codec, level: options.compressionLevel, now: now)
             // The scan found these rows again, but the last transaction did not find them by key: the tree's keys are
             // out of order.
             if let before, before == (queue, retry.positions) { throw HoldfastError.unordered(.dead(queue)) }
             before = (queue, retry.positions)
-            let settled = try await transact(adding: retry.frames.map(\.storedBytesMax)) {
+            let processed = try await transact(adding: retry.frames.map(\.storedBytesMax)) {
                 (transaction) throws(HoldfastError) in
                 try check(&transaction)
                 return try transaction.retryDead(region, retry)
             }
             // A nil result means that a concurrent call has removed some of these dead letters, so select again.
-            if let settled { return settled }
+            if let processed { return processed }
         }
     }
 }
 
-extension StoreTransaction.Settled {
+extension StoreTransaction.Processed {
     /// Repeats `step` until it reports the last batch, and returns the number of dead letters that were handled.
     ///
     /// If `step` throws, the error's `count` is the number of dead letters in the batches that had succeeded.
     package static func all(
         _ step: () async throws(HoldfastError) -> Self
     ) async throws(HoldfastError) -> UInt64 {
-        var settled: UInt64 = 0
+        var processed: UInt64 = 0
         while true {
             do throws(HoldfastError) {
                 let part = try await step()
-                settled += part.count
-                if part.isLast { return settled }
+                processed += part.count
+                if part.isLast { return processed }
             } catch {
                 var error = error
-                if settled > 0 { error.message += " \(settled) dead letters were processed before this error." }
-                error.count = settled
+                if processed > 0 { error.message += " \(processed) dead letters were processed before this error." }
+                error.count = processed
                 throw error
             }
         }

@@ -59,7 +59,7 @@ final class GroupCommit: Sendable {
     }
 
     /// Removes an append whose transaction has not begun and returns its waiting task; nil if it is not staged.
-    func cancel(_ call: AppendCall) -> WaitingTask<Answer>? {
+    func cancel(_ call: AppendCall) -> WaitingTask<Completion>? {
         staged.withLock { $0.appends.remove(call) }
     }
 
@@ -138,7 +138,7 @@ final class GroupCommit: Sendable {
 /// one thread costs two context switches each. To avoid this, the first tasks to wake resume the others before they
 /// continue. An atomic counter hands out the indices, so each task is resumed exactly once.
 final class Completions: Sendable {
-    private let waiting: [WaitingTask<GroupCommit.Answer>]
+    private let waiting: [WaitingTask<GroupCommit.Completion>]
     private let outcomes: [GroupCommit.Outcome]
     private let next = Atomic(0)
     /// The number of tasks that help to resume others; more would only contend with each other.
@@ -147,7 +147,7 @@ final class Completions: Sendable {
     /// Pairs each waiting task with its outcome.
     ///
     /// The appends themselves are not retained, because one slow task would keep all their payloads in memory.
-    init(_ waiting: [WaitingTask<GroupCommit.Answer>], _ outcomes: [GroupCommit.Outcome]) {
+    init(_ waiting: [WaitingTask<GroupCommit.Completion>], _ outcomes: [GroupCommit.Outcome]) {
         (self.waiting, self.outcomes) = (waiting, outcomes)
     }
 
@@ -159,7 +159,7 @@ final class Completions: Sendable {
             let index = next.wrappingAdd(1, ordering: .acquiringAndReleasing).oldValue
             guard index < waiting.count else { return }
             let others = index < Self.helpersMax ? self : nil
-            waiting[index].wake(with: GroupCommit.Answer(outcome: outcomes[index], others: others))
+            waiting[index].wake(with: GroupCommit.Completion(outcome: outcomes[index], others: others))
         }
     }
 }
@@ -168,17 +168,17 @@ extension GroupCommit {
     /// Appends, each with the task that waits for it.
     struct Appends: Sendable {
         private(set) var calls: [AppendCall] = []
-        private(set) var waiting: [WaitingTask<Answer>] = []
+        private(set) var waiting: [WaitingTask<Completion>] = []
 
         var count: Int { calls.count }
         var isEmpty: Bool { calls.isEmpty }
 
-        mutating func add(_ call: AppendCall, _ waiting: WaitingTask<Answer>) {
+        mutating func add(_ call: AppendCall, _ waiting: WaitingTask<Completion>) {
             calls.append(call)
             self.waiting.append(waiting)
         }
 
-        mutating func remove(_ call: AppendCall) -> WaitingTask<Answer>? {
+        mutating func remove(_ call: AppendCall) -> WaitingTask<Completion>? {
             guard let index = calls.firstIndex(where: { $0 === call }) else { return nil }
             calls.remove(at: index)
             return waiting.remove(at: index)
@@ -202,7 +202,7 @@ extension GroupCommit {
     }
 
     /// The outcome of one caller's append, and any other callers that it must help to resume before it continues.
-    struct Answer: Sendable {
+    struct Completion: Sendable {
         var outcome: Outcome
         var others: Completions?
     }

@@ -92,7 +92,7 @@ extension StoreTransaction {
     }
 
     /// How many dead letters one transaction has retried or discarded, and whether any selected ones remain.
-    package struct Settled: Sendable {
+    package struct Processed: Sendable {
         package var count: UInt64
         /// Whether no selected dead letter is left.
         package var isLast: Bool
@@ -111,11 +111,11 @@ extension StoreTransaction {
         _ selection: DeadLetterSelection,
         below end: UInt64,
         now: Timestamp
-    ) throws(HoldfastError) -> Settled {
+    ) throws(HoldfastError) -> Processed {
         let queue = try queue(region)
         let table = Table.dead(queue.row.number)
         let chosen = try choose(selection, below: end, of: region, queue: queue.row.number)
-        guard !chosen.rows.isEmpty else { return Settled(count: 0, isLast: true) }
+        guard !chosen.rows.isEmpty else { return Processed(count: 0, isLast: true) }
         var ranges = LostRanges()
         for letter in chosen.rows {
             try delete(Key.number(letter.position), in: table)
@@ -131,7 +131,7 @@ extension StoreTransaction {
         change(queue)
         queue.tally.discarded += dropped
         FaultPoint.reach(.discard)
-        return Settled(count: dropped, isLast: chosen.isLast)
+        return Processed(count: dropped, isLast: chosen.isLast)
     }
 
     /// Adds the positions of removed dead letters to the table `lost`.
@@ -176,18 +176,20 @@ extension StoreTransaction {
         _ selection: DeadLetterSelection,
         below end: UInt64,
         now: Timestamp
-    ) throws(HoldfastError) -> Settled {
+    ) throws(HoldfastError) -> Processed {
         let queue = try queue(region)
         let chosen = try choose(selection, below: end, of: region, queue: queue.row.number)
-        guard !chosen.rows.isEmpty else { return Settled(count: 0, isLast: true) }
+        guard !chosen.rows.isEmpty else { return Processed(count: 0, isLast: true) }
         let retry = DeadLetterRetry(chosen, queue.row.number, core.codec, level: 0, now: now)
         // The scan has just found these dead letters. If a search by key does not find one, the tree is out of order.
-        guard let settled = try retryDead(region, retry) else { throw HoldfastError.unordered(.dead(queue.row.number)) }
-        return settled
+        guard let processed = try retryDead(region, retry) else {
+            throw HoldfastError.unordered(.dead(queue.row.number))
+        }
+        return processed
     }
 
     /// Requeues the dead letters in `retry`; returns nil, without requeueing any, if one of them no longer exists.
-    mutating func retryDead(_ region: RegionID, _ retry: DeadLetterRetry) throws(HoldfastError) -> Settled? {
+    mutating func retryDead(_ region: RegionID, _ retry: DeadLetterRetry) throws(HoldfastError) -> Processed? {
         let queue = try queue(region)
         try storeSingles(queue)
         guard queue.row.number == retry.queue else { return nil }
@@ -207,7 +209,7 @@ extension StoreTransaction {
         change(queue)
         queue.tally.retried += count
         FaultPoint.reach(.retry)
-        return Settled(count: count, isLast: retry.isLast)
+        return Processed(count: count, isLast: retry.isLast)
     }
 
     /// Throws `full` if requeueing the dead letters would exceed a limit; queued entries are never dropped for them.

@@ -303,7 +303,7 @@ final class Transactor: @unchecked Sendable {
             if !work.appends.calls[index].waits || !error.isWantOfRoom { metrics.refusedCall() }
         }
         if work.appends.count == 1 {
-            work.appends.waiting[0].wake(with: GroupCommit.Answer(outcome: ended.outcomes[0]))
+            work.appends.waiting[0].wake(with: GroupCommit.Completion(outcome: ended.outcomes[0]))
         } else {
             Completions(work.appends.waiting, ended.outcomes).resumeCallers()
         }

@@ -53,15 +53,15 @@ package struct IdentitySet: Sendable {
 
     package init(_ all: some Sequence<IdentityRange> = []) {
         for range in all { insert(range) }
-        settle()
+        normalize()
     }
 
-    /// Adds a range of identities; ranges may come in any order, but call ``settle()`` before querying the set.
+    /// Adds a range of identities; ranges may come in any order, but call ``normalize()`` before querying the set.
     package mutating func insert(_ range: IdentityRange) {
         let life = Life(origin: range.origin, incarnation: range.incarnation)
         ranges[life, default: []].join(range.first...range.last)
         guard ranges[life]?.count == mergeThreshold else { return }
-        settle()
+        normalize()
         mergeThreshold = max(mergeThreshold, 2 * (ranges[life]?.count ?? 0))
     }
 
@@ -94,7 +94,7 @@ package struct IdentitySet: Sendable {
     }
 
     /// Sorts and merges the ranges, and removes identities at or below their origin's floor, which count as evicted.
-    package mutating func settle() {
+    package mutating func normalize() {
         for (life, all) in ranges {
             var kept = all
             if let floor = floors[life.origin], floor.incarnation >= life.incarnation {
@@ -161,7 +161,7 @@ extension StoreView {
                 set.forget(through: floor, of: origin)
             }
         }
-        set.settle()
+        set.normalize()
         return set
     }
 }

@@ -138,7 +138,7 @@ package enum StoreDiff {
             }
         }
         try flush()
-        queued.settle()
+        queued.normalize()
         for range in here.seen.all.flatMap({ $0.without(there.seen) }).flatMap({ $0.without(queued) }) {
             guard let unknown = there.seen.aboveFloor(range) else { continue }
             try body(Item(kind: .left, side: side, range: unknown, other: .never))

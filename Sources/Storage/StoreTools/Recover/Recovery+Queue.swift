@@ -96,7 +96,7 @@ extension Recovery {
             result.dead += 1
         }
         try balance(&row, region, gaps, known != nil, &result, loader)
-        seen.settle()
+        seen.normalize()
         if let identities = seen.count, identities < row.counters.accepted {
             result.forgotten = row.counters.accepted - identities
         }
@@ -140,8 +140,8 @@ extension Recovery {
         row.counters.retried = min(row.counters.retried, row.nextPosition - 1)
         row.counters.accepted = row.nextPosition - 1 - row.counters.retried
         let counters = row.counters
-        let told = [counters.acknowledged, counters.drained, counters.dropped, counters.dead, counters.lost]
-        let accounted = told.reduce(row.entries, &+)
+        let departures = [counters.acknowledged, counters.drained, counters.dropped, counters.dead, counters.lost]
+        let accounted = departures.reduce(row.entries, &+)
         if accounted > counters.accepted {
             // The counters add up to more than was accepted, because blocks were recovered whose entries had already
             // been counted as acknowledged. Deduct the surplus from that counter.

@@ -119,14 +119,14 @@ struct Recovery {
     }
 
     private var epochMax: UInt64? {
-        let told = rows.history.map { number, value -> UInt64? in
+        let recorded = rows.history.map { number, value -> UInt64? in
             guard let event = try? EventRow.read(Key.number(number), value.span).1 else { return nil }
             return switch event.kind {
             case .demoted(let epoch), .promoted(_, let epoch, _), .switchedOver(_, let epoch, _): epoch
             default: nil
             }
         }
-        return (told + [rows.controller.number(.epoch)]).compactMap(\.self).max()
+        return (recorded + [rows.controller.number(.epoch)]).compactMap(\.self).max()
     }
 
     /// Whether the last event that the controller's event counter says was written is missing from the salvaged

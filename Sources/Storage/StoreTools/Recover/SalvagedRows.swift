@@ -114,7 +114,7 @@ struct SalvagedRows {
     /// Assigns the pending pairs to their queues, and selects the newest version of the controller's rows.
     ///
     /// Call this after the last page has been added.
-    mutating func settle() {
+    mutating func finish() {
         let known = Set(queueNumbers).sorted()
         for pair in pending where !takeNumbered(pair, known) { damaged += 1 }
         pending = []
@@ -131,7 +131,7 @@ struct SalvagedRows {
         controllerPages = []
     }
 
-    /// Applies a change from the write-ahead journal; call ``settle()`` first.
+    /// Applies a change from the write-ahead journal; call ``finish()`` first.
     mutating func apply(_ change: RowChange) {
         let key = change.key
         switch (change.kind, change.table) {

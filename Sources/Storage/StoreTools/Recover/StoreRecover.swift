@@ -231,6 +231,6 @@ private struct Salvage {
             rows.take(pairs, page: leaf)
             StoreProgress.note(.salvage, UInt64(index), of: UInt64(numbers.count))
         }
-        rows.settle()
+        rows.finish()
     }
 }

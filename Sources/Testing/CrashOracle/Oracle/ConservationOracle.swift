@@ -241,7 +241,7 @@ public struct ConservationOracle: Sendable {
         case .drained(let region, let run): accounts[region]?.receive(run, isDrain: true, &violations)
         case .foreign(let region, let position, let identity, let isDrain):
             accounts[region]?.receive(foreign: identity, at: position, isDrain: isDrain, &violations)
-        case .acknowledged(let region, let through): accounts[region]?.settle(through)
+        case .acknowledged(let region, let through): accounts[region]?.noteAcknowledged(through)
         case .draining(let region, let max): accounts[region]?.drainMax = max
         case .drainEnded(let region): accounts[region]?.drainMax = nil
         case .retrying(let region, let positions): accounts[region]?.mayBeRetried.formUnion(positions)

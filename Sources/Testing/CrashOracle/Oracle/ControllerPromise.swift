@@ -134,7 +134,7 @@ struct ControllerAccount: Sendable {
     /// The numbers of controller calls that were interrupted by a crash, by their result.
     ///
     /// `old` counts those that left the stored state unchanged, and `new` counts those that took effect.
-    private(set) var settled = (old: 0, new: 0)
+    private(set) var interrupted = (old: 0, new: 0)
 
     mutating func apply(_ event: CrashEvent) {
         switch event {
@@ -175,11 +175,11 @@ struct ControllerAccount: Sendable {
         }
         if let call = underway, call.after != known || !call.words.isEmpty {
             if found.promise == call.after, found.has(words + call.words) {
-                settled.new += 1
+                interrupted.new += 1
                 words += call.words
                 return
             }
-            settled.old += 1
+            interrupted.old += 1
         }
         let pending = underway.map { ", or \($0.after.text) with \($0.words)" } ?? ""
         if found.promise != known {

@@ -29,7 +29,7 @@ struct RegionAccount: Sendable {
     private(set) var fates: [Fate] = [Fate()]
     private(set) var places: [Place] = [Place()]
     /// The position up to which all entries have left the queue, so that receiving one of them again is a violation.
-    private var settledThrough: UInt64 = 0
+    private var acknowledgedThrough: UInt64 = 0
     /// The highest position in any append receipt.
     private var highestReceiptPosition: UInt64 = 0
     /// The highest position that has been received or drained.
@@ -158,7 +158,7 @@ struct RegionAccount: Sendable {
         guard position > 0, position < 1 << 32 else { return }
         while UInt64(places.count) <= position { places.append(Place()) }
         let wasReceived = places[Int(position)].isReceived
-        if position <= settledThrough {
+        if position <= acknowledgedThrough {
             violations.add(.doubled, region, position) { "it was received again, after everything up to it had left" }
         } else if wasReceived, position + window <= receivedThrough {
             let last = receivedThrough
@@ -173,7 +173,7 @@ struct RegionAccount: Sendable {
         if isDrain {
             if !places[Int(position)].isDrained { drainedCount += 1 }
             places[Int(position)].isDrained = true
-            settledThrough = max(settledThrough, position)
+            acknowledgedThrough = max(acknowledgedThrough, position)
         } else if wasReceived {
             tally.redelivered += 1
         } else {
@@ -183,7 +183,7 @@ struct RegionAccount: Sendable {
         receivedThrough = max(receivedThrough, position)
     }
 
-    mutating func settle(_ position: UInt64) { settledThrough = max(settledThrough, position) }
+    mutating func noteAcknowledged(_ position: UInt64) { acknowledgedThrough = max(acknowledgedThrough, position) }
 
     // MARK: The store
 
@@ -192,9 +192,9 @@ struct RegionAccount: Sendable {
     /// It also determines whether a drain that was interrupted by a crash took effect.
     mutating func compare(_ held: QueueContents, _ violations: inout ConservationViolations) {
         let queue = held.statistics
-        if queue.headPosition <= settledThrough {
+        if queue.headPosition <= acknowledgedThrough {
             violations.add(.doubled, region, queue.headPosition) {
-                "it is queued, though everything up to position \(settledThrough) had left"
+                "it is queued, though everything up to position \(acknowledgedThrough) had left"
             }
         }
         while UInt64(places.count) < queue.nextPosition, queue.nextPosition < 1 << 32 { places.append(Place()) }
@@ -202,7 +202,7 @@ struct RegionAccount: Sendable {
         for letter in held.deadLetters { compare(letter.write, at: letter.position, "is a dead letter", &violations) }
         let count = departed(held, &violations)
         compareAppends(held, unknown: count.unknown, &violations)
-        settledThrough = max(settledThrough, queue.headPosition - 1)
+        acknowledgedThrough = max(acknowledgedThrough, queue.headPosition - 1)
         let expected: [(String, UInt64, UInt64)] = [
             ("accepted", queue.nextPosition - 1 - min(queue.retried, queue.nextPosition - 1), queue.accepted),
             ("queued", queue.nextPosition - queue.headPosition, queue.entries),
@@ -257,7 +257,7 @@ struct RegionAccount: Sendable {
     /// Whether the range overlaps deliberate damage, and that damage covers all its positions that are still queued.
     func isDamaged(_ positions: ClosedRange<UInt64>) -> Bool {
         guard damaged.contains(where: { $0.overlaps(positions) }) else { return false }
-        var next = max(positions.lowerBound, settledThrough + 1)
+        var next = max(positions.lowerBound, acknowledgedThrough + 1)
         while next <= positions.upperBound {
             guard let range = damaged.first(where: { $0.contains(next) }) else { return false }
             next = range.upperBound + 1

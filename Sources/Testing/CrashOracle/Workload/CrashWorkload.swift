@@ -109,7 +109,7 @@ package struct CrashVerifier: Sendable {
     /// The numbers of controller calls that were interrupted by a crash, by their result.
     ///
     /// `old` counts those that left the stored state unchanged, and `new` counts those that took effect.
-    package var settledCalls: (old: Int, new: Int) { controller.settled }
+    package var interruptedCalls: (old: Int, new: Int) { controller.interrupted }
 
     /// Verifies the store, and returns every violation so far.
     package mutating func verify() throws(HoldfastError) -> [ConservationViolation] {

@@ -153,11 +153,11 @@ public final class MemoryEngine: PluggedCluster {
             return !state.random.happens(faults.unknownButPut)
         }
         handOver()
-        if !isKnown { throw Unanswered() }
+        if !isKnown { throw NoResponse() }
     }
 
     /// The error for a proposal that may or may not have been added to the log.
-    private struct Unanswered: Error {}
+    private struct NoResponse: Error {}
 
     /// Delivers the committed entries to each member on that member's thread.
     private func handOver() {

@@ -37,7 +37,7 @@ extension Operation: CustomStringConvertible {
     /// One line: the client, the times, the call and the outcome.
     public var description: String {
         let end = returned.map { "\($0)" } ?? "?"
-        let told = outcome.map { "\($0)" } ?? "unknown"
-        return "client \(client), \(invoked)-\(end): \(call) -> \(told)"
+        let result = outcome.map { "\($0)" } ?? "unknown"
+        return "client \(client), \(invoked)-\(end): \(call) -> \(result)"
     }
 }

@@ -63,9 +63,9 @@ extension HoldfastError {
     }
 
     /// The message for a command-line user, and additional fields for the JSON error object.
-    func told() -> (message: String, more: [(String, JSON)]) {
+    func rendered() -> (message: String, more: [(String, JSON)]) {
         var more: [(String, JSON)] = []
-        var message = text.told { words, meaning in
+        var message = text.rendered { words, meaning in
             switch meaning {
             case .owner: Advice.owner(words)
             // The usual advice is to run `check`, which would only send the user back to `recover`.

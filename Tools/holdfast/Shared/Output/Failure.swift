@@ -52,7 +52,7 @@ struct Failure: Error {
         var error = error
         if error.code == .notFound, let path = error.path, let refused = Self.refusal(path) { error = refused.at(path) }
         (status, next) = (error.status, error.next)
-        let (message, more) = error.told()
+        let (message, more) = error.rendered()
         error.message = message
         members = error.members + more
         self.message = message + (error.systemCall.map { " [\($0)]" } ?? "")

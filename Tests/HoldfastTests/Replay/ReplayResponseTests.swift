@@ -1,6 +1,6 @@
 import Holdfast
 import HoldfastTesting
-import Synchronization
+import Platform
 import TestSupport
 import Testing
 
@@ -10,7 +10,7 @@ private struct Refusal: Error, CustomStringConvertible {
     var description: String
 }
 
-@Suite("Answers of a region", .throttled) struct ReplayAnswerTests {
+@Suite("Answers of a region", .throttled) struct ReplayResponseTests {
     private func queue(_ controller: RegionFailoverController) async throws -> QueueStatistics {
         try #require(try await controller.statistics().first { $0.region == region })
     }
@@ -38,7 +38,7 @@ private struct Refusal: Error, CustomStringConvertible {
         let deployment = try await Deployment(source: time)
         let controller = deployment.controller
         try await controller.append([write(1)], to: region)
-        let first = Mutex<Int64?>(nil)
+        let first = Lock<Int64?>(nil)
         let received = Received()
         let sink: ReplaySink = { batch in
             let isFirst = first.withLock { first in
