@@ -120,6 +120,25 @@ public struct QueueEntries: Sendable, Equatable, RandomAccessCollection {
         }
     }
 
+    /// Calls `body` with each entry's index, summary and key, in order; the key is valid until `body` returns.
+    package func forEachSummary(_ body: (_ index: Int, EntrySummary, _ key: Span<UInt8>) -> Void) {
+        forEachPart { part, slots in
+            let content = part.entries.content
+            let columns = part.entries.columns
+            for slot in slots {
+                let row = part.entries.row(slot)
+                let summary = EntrySummary(
+                    position: part.position + UInt64(slot - part.start),
+                    enqueuedAt: columns.enqueuedAt(row),
+                    origin: columns.origin(row),
+                    kind: columns.kind(row),
+                    rawBytes: columns.rawBytes(row)
+                )
+                body(part.index + slot - part.start, summary, content.span.extracting(columns.keys[row]))
+            }
+        }
+    }
+
     /// Whether both have the same entries at the same positions.
     public static func == (lhs: Self, rhs: Self) -> Bool { lhs.elementsEqual(rhs) }
 

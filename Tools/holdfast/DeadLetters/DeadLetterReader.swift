@@ -16,7 +16,7 @@ extension StoreReader {
         var (next, done): (UInt64?, UInt64) = (selection.range(from: 0, through: .max)?.lowerBound, 0)
         while let position = next {
             let page = try deadLetters(region, from: position)
-            for letter in page.letters where selection.matches(letter.position, letter.enqueuedAt, letter.write) {
+            for letter in page.letters where selection.matches(letter) {
                 guard try body(letter) else { return }
             }
             done += UInt64(page.letters.count)

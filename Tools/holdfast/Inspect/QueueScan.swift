@@ -44,6 +44,40 @@ struct QueueScan {
         reports: Bool = true,
         _ body: (QueueEntry) throws -> Bool
     ) throws {
+        try forEachBlock(in: queue, selection, reversed: reversed, reports: reports) { entries, range in
+            // Filter first, because copying an entry out of its block costs more than everything else here.
+            var selected: [Int] = []
+            entries.forEachSummary { index, entry, key in
+                if range.contains(entry.position), selection.matches(entry, key: key) { selected.append(index) }
+            }
+            if reversed { selected.reverse() }
+            return try selected.allSatisfy { try body(entries[$0]) }
+        }
+    }
+
+    /// Calls `body` with the summary and the key of each selected entry of a queue, without copying the entries.
+    mutating func forEachSummary(
+        in queue: QueueReader,
+        _ selection: EntrySelection,
+        _ body: (EntrySummary, _ key: Span<UInt8>) -> Void
+    ) throws {
+        try forEachBlock(in: queue, selection, reversed: false, reports: true) { entries, range in
+            entries.forEachSummary { _, entry, key in
+                if range.contains(entry.position), selection.matches(entry, key: key) { body(entry, key) }
+            }
+            return true
+        }
+    }
+
+    /// Calls `body` with each block that may hold selected entries and with the positions to scan, until it returns
+    /// false.
+    private mutating func forEachBlock(
+        in queue: QueueReader,
+        _ selection: EntrySelection,
+        reversed: Bool,
+        reports: Bool,
+        _ body: (QueueEntries, ClosedRange<UInt64>) throws -> Bool
+    ) throws {
         damage.beyond = damage.beyond ?? queue.failureBeyond(store)
         guard let range = selection.range(from: queue.head, through: queue.end - 1) else { return }
         var done: UInt64 = 0
@@ -53,13 +87,7 @@ struct QueueScan {
             case .gap(let positions):
                 damage.note(queue.region, missing: try queue.gaps(at: positions).missing(in: positions))
             case .entries(let entries):
-                for offset in 0..<entries.count {
-                    let entry = entries[reversed ? entries.endIndex - 1 - offset : entries.startIndex + offset]
-                    guard range.contains(entry.position),
-                        selection.matches(entry.position, entry.enqueuedAt, entry.write)
-                    else { continue }
-                    guard try body(entry) else { return false }
-                }
+                guard try body(entries, range) else { return false }
                 done += UInt64(entries.count)
                 if reports { StoreProgress.note(.read, done, of: range.upperBound - range.lowerBound + 1) }
             }

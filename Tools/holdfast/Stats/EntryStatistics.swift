@@ -1,3 +1,4 @@
+import Bytes
 import Holdfast
 
 /// Statistics over a stream of entries, computed in bounded memory.
@@ -33,24 +34,24 @@ struct EntryStatistics {
         (self.now, self.largestCount, self.prefixStart) = (now, largestCount, prefixStart)
     }
 
-    mutating func add(_ entry: QueueEntry, of region: RegionID) {
-        let (key, size, age) = (entry.write.key, entry.write.rawBytes, now.milliseconds(since: entry.enqueuedAt))
-        let origin = entry.write.origin.rawValue
+    mutating func add(_ entry: EntrySummary, key: Span<UInt8>, of region: RegionID) {
+        let (size, age) = (entry.rawBytes, now.milliseconds(since: entry.enqueuedAt))
+        let origin = entry.origin.rawValue
         total.add(size)
-        keys.add(key.span, size: size)
-        prefixes.add(key.span.extracting(first: prefixLength(key)), size: size)
+        keys.add(key, size: size)
+        prefixes.add(key.extracting(first: prefixLength(key)), size: size)
         origins.add(origin.utf8.span, size: size)
-        if entry.write.kind == .put { puts.add(size) } else { deletes.add(size) }
+        if entry.kind == .put { puts.add(size) } else { deletes.add(size) }
         sizes[Self.sizeBounds.firstIndex { size < $0 } ?? Self.sizeBounds.count].add(size)
         ages[Self.ageBounds.firstIndex { age < $0 } ?? Self.ageBounds.count].add(size)
         guard largest.count < largestCount || size > largest[largest.count - 1].bytes else { return }
         let place = largest.partitionPoint { $0.bytes < size }
-        largest.insert(Largest(region: region, position: entry.position, key: key, bytes: size), at: place)
+        largest.insert(Largest(region: region, position: entry.position, key: key.array, bytes: size), at: place)
         if largest.count > largestCount { largest.removeLast() }
     }
 
     /// The length of the key's prefix, which ends after the first colon or slash, or else before the first digit.
-    private func prefixLength(_ key: [UInt8]) -> Int {
+    private func prefixLength(_ key: Span<UInt8>) -> Int {
         var digit: Int?
         for index in prefixStart..<key.count {
             let byte = key[index]

@@ -41,10 +41,7 @@ struct Stats: ParsableCommand {
         var report = StatsReport()
         for queue in try scan.queues(of: regions) {
             let (region, before) = (queue.region, statistics.total)
-            try scan.forEach(in: queue, selection) { entry in
-                statistics.add(entry, of: region)
-                return true
-            }
+            try scan.forEachSummary(in: queue, selection) { entry, key in statistics.add(entry, key: key, of: region) }
             let tally = Tally(
                 entries: statistics.total.entries - before.entries,
                 bytes: statistics.total.bytes - before.bytes

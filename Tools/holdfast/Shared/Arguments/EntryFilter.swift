@@ -89,14 +89,29 @@ struct EntrySelection: Equatable {
         return first <= last ? first...last : nil
     }
 
-    func matches(_ position: UInt64, _ enqueuedAt: Timestamp, _ write: borrowing OutstandingWrite) -> Bool {
+    func matches(_ letter: DeadLetter) -> Bool {
+        let key = letter.write.key
+        return matches(
+            EntrySummary(letter.write, position: letter.position, enqueuedAt: letter.enqueuedAt),
+            key: key.span
+        )
+    }
+
+    func matches(_ entry: EntrySummary, key: Span<UInt8>) -> Bool {
+        let (position, enqueuedAt) = (entry.position, entry.enqueuedAt)
         guard position >= from ?? 0, position <= to ?? .max, positions.isEmpty || positions.contains(position),
             enqueuedAt >= since ?? enqueuedAt, enqueuedAt <= until ?? enqueuedAt
         else { return false }
-        if let origin, write.origin != origin { return false }
-        if let kind, (write.kind == .put) != (kind == .put) { return false }
-        if let key, write.key != key { return false }
-        if let prefix, !write.key.starts(with: prefix) { return false }
+        if let origin, entry.origin != origin { return false }
+        if let kind, (entry.kind == .put) != (kind == .put) { return false }
+        if let whole = self.key, key.count != whole.count || !Self.begins(key, with: whole) { return false }
+        if let prefix, !Self.begins(key, with: prefix) { return false }
+        return true
+    }
+
+    private static func begins(_ key: Span<UInt8>, with prefix: [UInt8]) -> Bool {
+        guard key.count >= prefix.count else { return false }
+        for index in prefix.indices where key[index] != prefix[index] { return false }
         return true
     }
 
