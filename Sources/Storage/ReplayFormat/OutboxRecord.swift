@@ -55,6 +55,16 @@ package struct OutboxRecord: Sendable, Hashable {
         late[origin] = LateWrites(count: (late[origin]?.count ?? 0) &+ count, last: now)
     }
 
+    /// Whether this record is from an earlier commit than `other`, judged by values that only increase.
+    package func isOlder(than other: Self) -> Bool { progress < other.progress }
+
+    private var progress: (made: Int64, sequences: UInt64, late: UInt64) {
+        (
+            watermarks.map(\.made.milliseconds).max() ?? .min, watermarks.reduce(0) { $0 &+ $1.identity.sequence },
+            late.values.reduce(0) { $0 &+ $1.count }
+        )
+    }
+
     package func encoded() -> [UInt8] {
         var bytes = [UInt8](bigEndian: UInt16(watermarks.count))
         for mark in watermarks {

@@ -171,16 +171,7 @@ struct Recovery {
         try writeController(snapshot, loader)
         for (key, value) in rows.dictionaries { try loader.add(table: .dictionaries, key: key, value: value) }
         for (key, value) in rows.raft { try loader.add(table: .raft, key: key, value: value) }
-        var superblock = Superblock(store: store, created: now)
-        let found = rows.superblock
-        if let old = try? Superblock(decoding: { (name) throws(FormatError) in found[name] }) {
-            (superblock.created, superblock.mode, superblock.outbox) = (old.created, old.mode, old.outbox)
-            superblock.hasWAL = old.hasWAL
-        }
-        if rows.controller[WALState.key] != nil { superblock.hasWAL = true }
-        if rows.lost.values.contains(where: \.row.isRemoval) {
-            superblock.incompatibleFeatures |= Superblock.removalFeature
-        }
+        var superblock = rows.newSuperblock(store: store, now: now)
         superblock.nextQueue = next
         superblock.hasLeases = snapshot.leases.needsClosing
         for (name, fields) in superblock.encoded() {

@@ -80,23 +80,52 @@ struct SalvagedRows {
         } else if let fields = try? Row.open(value.span, key: key, in: .superblock) {
             if (try? kept.merge(row: key, fields.span)) == true { return true }
             guard let name = Superblock.Name(rawValue: String(decoding: key, as: UTF8.self)) else { return true }
-            // The next free queue number only increases, so the version of this row with the greatest value is the
-            // newest.
-            if name == .queues, let known = superblock[name], !known.lexicographicallyPrecedes(fields) { return true }
-            // Keep the newest version of the journal's row: its last 8 bytes are the last checkpointed transaction's
-            // number.
-            if name == .journal, let known = superblock[name],
-                !known.suffix(8).lexicographicallyPrecedes(fields.suffix(8))
-            {
-                return true
-            }
+            if let known = superblock[name], Self.isOlder(fields, than: known, name) { return true }
             superblock[name] = fields
         } else if (try? Row.open(value.span, key: key, in: .raft)) != nil {
+            if key == RaftRows.appliedKey, let known = raft[key], Self.appliedIndex(value) < Self.appliedIndex(known) {
+                return true
+            }
             raft[key] = value
         } else {
             return false
         }
         return true
+    }
+
+    /// Whether one version of a superblock row is from an earlier commit than another.
+    private static func isOlder(_ fields: [UInt8], than known: [UInt8], _ name: Superblock.Name) -> Bool {
+        switch name {
+        // The next queue number and the format's version only increase. So do the features that recovery copies.
+        case .queues, .format: return fields.lexicographicallyPrecedes(known)
+        // The last 8 bytes are the number of the last checkpointed transaction.
+        case .journal: return !known.suffix(8).lexicographicallyPrecedes(fields.suffix(8))
+        case .outbox:
+            guard let known = try? OutboxRecord(decoding: known.span) else { return false }
+            return (try? OutboxRecord(decoding: fields.span))?.isOlder(than: known) ?? true
+        case .store, .mode, .incomplete, .backup, .clock: return false
+        }
+    }
+
+    private static func appliedIndex(_ value: [UInt8]) -> UInt64 {
+        guard let fields = try? Row.open(value.span, key: RaftRows.appliedKey, in: .raft) else { return 0 }
+        return (try? RaftRows.Applied(decoding: fields.span).index) ?? 0
+    }
+
+    /// The superblock for a recovered store, with the facts that the salvaged rows keep about the old one.
+    ///
+    /// The rows can be from different commits, and some can be missing, so none is required to agree with another.
+    func newSuperblock(store: StoreID, now: Timestamp) -> Superblock {
+        var new = Superblock(store: store, created: now)
+        var found = [Superblock.Name: [UInt8]](uniqueKeysWithValues: new.encoded())
+        for name in [.store, .mode, .outbox] as [Superblock.Name] { found[name] = superblock[name] ?? found[name] }
+        if let old = try? Superblock(decoding: { (name) throws(FormatError) in found[name] }) {
+            (new.created, new.mode, new.outbox) = (old.created, old.mode, old.outbox)
+        }
+        let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
+        new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
+        if lost.values.contains(where: \.row.isRemoval) { new.incompatibleFeatures |= Superblock.removalFeature }
+        return new
     }
 
     /// Records which region a queue belongs to, and ignores the rest of the row, which may be from an older commit.
@@ -150,6 +179,10 @@ struct SalvagedRows {
         case (.delete, .regions): regions = regions.filter { Key.region($0.key) != key }
         case (.put, _), (.add, _), (.append, _):
             let pair = SalvagedPair(key: key, value: change.value)
+            // The journal has the newest record, even if evicted watermarks make it look older.
+            if case .superblock = change.table, key == Key.text(Superblock.Name.outbox.rawValue) {
+                superblock[.outbox] = nil
+            }
             if case .controller = change.table {
                 controller[key] = try? Row.open(change.value.span, key: key, in: .controller)
             } else if !takeRow(pair), !takeNumbered(pair, queueNumbers) {

@@ -1,0 +1,53 @@
+import HoldfastTesting
+import Pages
+import RegionFailover
+import ReplayFormat
+import TestSupport
+import Testing
+
+@testable import StoreTools
+
+@Suite("Recovery from the pages of several commits") struct SalvagedRowsTests {
+    private static let now = Timestamp(milliseconds: 5000)
+
+    /// The superblock of a replica after `writes` relayed writes, which has write-ahead replication from the third on.
+    private func superblock(after writes: UInt64) -> Superblock {
+        var superblock = Superblock(store: StoreID(high: 1, low: 2), created: Timestamp(milliseconds: 7))
+        var (outbox, write) = (OutboxRecord(), OutstandingWrite.numbered("us", 1, writes))
+        write.timestamp = Timestamp(milliseconds: Int64(writes / 2))
+        outbox.add(write)
+        (superblock.mode, superblock.outbox, superblock.hasWAL) = (.replicated(cluster: [9]), outbox, writes >= 3)
+        return superblock
+    }
+
+    private func pair(_ fields: [UInt8], key: [UInt8], in table: Table) -> SalvagedPair {
+        SalvagedPair(key: key, value: Row.seal(fields, key: key, in: table))
+    }
+
+    private func page(after writes: UInt64) -> [SalvagedPair] {
+        var applied = RaftRows.Applied()
+        applied.index = writes
+        return superblock(after: writes).encoded().map { pair($1, key: Key.text($0.rawValue), in: .superblock) }
+            + [pair(applied.encoded(), key: RaftRows.appliedKey, in: .raft)]
+    }
+
+    @Test(
+        "the newest rows win, in any order of the pages",
+        arguments: [[1, 2, 3], [3, 2, 1], [2, 3, 1]] as [[UInt64]]
+    )
+    func newest(order: [UInt64]) {
+        var rows = SalvagedRows()
+        for writes in order { rows.take(page(after: writes), page: writes) }
+        rows.finish()
+        #expect(rows.newSuperblock(store: StoreID(high: 1, low: 2), now: Self.now) == superblock(after: 3))
+        #expect(rows.raft[RaftRows.appliedKey] == page(after: 3).last?.value)
+    }
+
+    @Test("the loss of one row of the superblock does not lose the others", arguments: ["format", "store", "queues"])
+    func missing(name: String) {
+        var rows = SalvagedRows()
+        rows.take(page(after: 1).filter { $0.key != Key.text(name) }, page: 2)
+        let recovered = rows.newSuperblock(store: .random(), now: Self.now)
+        #expect(recovered.mode == .replicated(cluster: [9]) && recovered.outbox == superblock(after: 1).outbox)
+    }
+}
