@@ -16,6 +16,8 @@ import Testing
             try store.run("region status", "--format", "table").output.contains("A failover is pending (closing 1)")
         )
         #expect(try store.run("region fail", "us", "--primary-is-off", "2").status == 1)
+        let stale = try store.run("region fail", "us", "--primary-is-off", "1", "--if-epoch", "7")
+        #expect(stale.errorOutput.contains("expects epoch 7"), "\(stale.errorOutput)")
         #expect(try store.run("region fail", "us", "--primary-is-off", "1").output.contains(#""promoted":"eu""#))
         #expect(try tool.terminationStatus == 0 && service.close())
     }

@@ -135,7 +135,7 @@ package final class ControlSession: Sendable {
         _ target: any ControlTarget,
         _ report: @escaping @Sendable (ControlMessage) -> Void
     ) async throws(HoldfastError) -> Promotion {
-        let (command, region, closing, within, tells) = try request.read { (members) throws(JSONError) in
+        let (command, region, closing, within, reportsProgress) = try request.read { (members) throws(JSONError) in
             (
                 try FailoverCommand(request.kind, members), try members.required("region", RegionID.self),
                 try members.optional("primaryIsOff", UInt64.self), try members.optional("withinMs", UInt32.self),
@@ -150,9 +150,12 @@ package final class ControlSession: Sendable {
             let members: JSONFields = [
                 "stage": progress.stage.rawValue, "closing": progress.closing?.number, "text": "\(progress)",
             ]
-            if tells { report(ControlMessage("progress", members)) }
+            if reportsProgress { report(ControlMessage("progress", members)) }
         }
-        if let closing { return try await change.finishAtOnce(closing, of: region) }
+        if let closing {
+            let epoch = try request.read { (members) throws(JSONError) in try members.optional("epoch", UInt64.self) }
+            return try await change.finishAtOnce(closing, of: region, ifEpoch: epoch)
+        }
         return try await change.run(command, within: within.map { Int64($0) } ?? LeadChange.withinMilliseconds)
     }
 

@@ -99,8 +99,12 @@ package struct LeadChange {
     }
 
     /// Completes the pending failover `number` without waiting for the leases to expire.
-    package func finishAtOnce(_ number: UInt64, of failed: RegionID) async throws(HoldfastError) -> Promotion {
+    package func finishAtOnce(_ number: UInt64, of failed: RegionID, ifEpoch: UInt64? = nil) async throws(HoldfastError)
+        -> Promotion
+    {
         let machine = try await target.newest()
+        // The epoch cannot change while the failover stays pending, so it need not be checked again in the command.
+        try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
         guard machine.actingPrimary == failed, let closing = machine.leases.closing, closing.number == number,
             !closing.isHandover
         else {

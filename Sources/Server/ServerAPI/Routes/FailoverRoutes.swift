@@ -84,7 +84,10 @@ extension Route {
                 ), .epoch,
             ],
             returns: .json(
-                .lead + ["validMs": .integer, "againMs": .integer, "asksDrained?": .flag, "closing?": .count]
+                .lead + [
+                    "validMs": .integer, "againMs": .integer, "asksDrained?": .flag, "closing?": .count,
+                    "backlog?": .count,
+                ]
             )
         ) { api, request in
             let query = request.query
@@ -145,7 +148,7 @@ extension NodeAPI {
         guard successor != nil || !force else { throw BadRequest("'force' needs 'to', the region that leads then.") }
         let (closing, change) = (try query.number("primaryIsOff"), try leadChange(request))
         do throws(HoldfastError) {
-            if let closing { return await response(try await change.finishAtOnce(closing, of: failed)) }
+            if let closing { return await response(try await change.finishAtOnce(closing, of: failed, ifEpoch: epoch)) }
             return await response(
                 try await change.run(.failover(of: failed, to: successor, force: force, ifEpoch: epoch))
             )
