@@ -1,3 +1,4 @@
+import Foundation
 import HoldfastTesting
 import TestSupport
 import Testing
@@ -61,6 +62,30 @@ import TextFormats
         for inner in [command, .raiseVersion(9)] {
             #expect(throws: FormatError.self) { try FailoverCommand.decode(kind: 44, inner.with(context).encoded()) }
         }
+    }
+
+    @Test("a retry that fails after it has dropped replaced dead letters says so") func partialRetry() async throws {
+        let node = try await LocalAPI()
+        try await park(in: node)
+        let target = try node.target
+        func perform(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
+            if case .retryDead = command { throw HoldfastError(code: .full, message: "The disk is full.") }
+            return try await target.perform(command, adding: [])
+        }
+        let error = await #expect(throws: HoldfastError.self) {
+            try await GuardedRetry("ap", .all, .drop).run(target.store, perform: perform)
+        }
+        #expect(error?.code == .full && error?.message.hasSuffix("dropped before this error: 1.") == true)
+        #expect(try await node.target.store.statistics(of: "ap").dead == 0)
+        await node.backend.close()
+    }
+
+    @Test("a lease keeps all its fields when it is encoded and decoded") func lease() throws {
+        let text =
+            #"{"actingPrimary":"eu","epoch":2,"validMs":9,"againMs":1,"closing":3,"asksDrained":true,"backlog":4}"#
+        let lease = try JSONDecoder().decode(Lease.self, from: Data(text.utf8))
+        #expect(lease.backlog == 4)
+        #expect(try JSONDecoder().decode(Lease.self, from: JSONEncoder().encode(lease)) == lease)
     }
 
     @Test("the socket refuses a stale retry, except for a tool, which has checked that itself") func retry()

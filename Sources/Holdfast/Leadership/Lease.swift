@@ -120,7 +120,7 @@ extension LeaseRequest: Codable {
 
 // swift-format-ignore: AllPublicDeclarationsHaveDocumentation
 extension Lease: Codable {
-    private enum CodingKeys: CodingKey { case actingPrimary, epoch, validMs, againMs, closing, asksDrained }
+    private enum CodingKeys: CodingKey { case actingPrimary, epoch, validMs, againMs, closing, asksDrained, backlog }
 
     public init(from decoder: any Decoder) throws {
         let values = try decoder.container(keyedBy: CodingKeys.self)
@@ -130,6 +130,7 @@ extension Lease: Codable {
         againMilliseconds = try values.decode(Int64.self, forKey: .againMs)
         closing = try values.decodeIfPresent(UInt64.self, forKey: .closing)
         asksDrained = try values.decode(Bool.self, forKey: .asksDrained)
+        backlog = try values.decodeIfPresent(UInt64.self, forKey: .backlog)
     }
 
     public func encode(to encoder: any Encoder) throws {
@@ -140,5 +141,6 @@ extension Lease: Codable {
         try values.encode(againMilliseconds, forKey: .againMs)
         try values.encodeIfPresent(closing, forKey: .closing)
         try values.encode(asksDrained, forKey: .asksDrained)
+        try values.encodeIfPresent(backlog, forKey: .backlog)
     }
 }

@@ -45,16 +45,21 @@ package struct GuardedRetry: Sendable {
         let others = try await otherLettersOfKeys(store)
         guard others.isEmpty else { return .refused(.partOfKey(others)) }
         let replaced = policy == .retry ? [] : try await store.replacedLetters(of: region, selection)
-        if !replaced.isEmpty {
-            guard policy == .drop else { return .refused(.replaced(replaced.sorted())) }
-            for part in DeadLetterSelection.positions(replaced).parts {
-                _ = try await perform(.dropDead(region, part, below: .max))
+        guard replaced.isEmpty || policy == .drop else { return .refused(.replaced(replaced.sorted())) }
+        var dropped: UInt64 = 0
+        do throws(HoldfastError) {
+            for part in replaced.isEmpty ? [] : DeadLetterSelection.positions(replaced).parts {
+                dropped += try await perform(.dropDead(region, part, below: .max)).processed.count
             }
+            let retried = try await perform(.retryDead(region, selection, below: .max)).processed.count
+            return .done(retried: retried, dropped: replaced)
+        } catch {
+            var error = error
+            if dropped > 0 {
+                error.message += " Replaced dead letters that were dropped before this error: \(dropped)."
+            }
+            throw error
         }
-        return .done(
-            retried: try await perform(.retryDead(region, selection, below: .max)).processed.count,
-            dropped: replaced
-        )
     }
 
     private func otherLettersOfKeys(_ store: some StoreReading) async throws(HoldfastError) -> [DeadLetter] {
