@@ -117,7 +117,7 @@ private struct Site {
         for place in [site.new, other] {
             let outcome = try Tool.run(["load", place, cut])
             #expect(
-                outcome.status == 65 && outcome.errorOutput.contains("The incomplete store was removed"),
+                outcome.status == 65 && outcome.errorOutput.contains("No store was created"),
                 "\(outcome.errorOutput)"
             )
         }

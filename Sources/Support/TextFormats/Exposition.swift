@@ -13,7 +13,7 @@ extension MetricName {
         case .drainedWrites: (.counter, "Entries that were removed from the queue by a drain.")
         case .droppedWrites:
             (.counter, "Entries that were dropped: to make room, for their age, or by an operator.")
-        case .parkedWrites: (.counter, "Entries that the region refused too often, and that became dead letters.")
+        case .parkedWrites: (.counter, "Entries that became dead letters, after refusals or through an operator.")
         case .retriedWrites: (.counter, "Dead letters that were queued again.")
         case .discardedWrites: (.counter, "Dead letters that were discarded.")
         case .lostWrites: (.counter, "Entries that were found damaged or missing.")

@@ -112,7 +112,7 @@ struct Load: ParsableCommand, Interruptible {
     private func malformed(_ line: UInt64, _ reason: String) -> Failure {
         Failure(
             .damaged,
-            "Line \(line) of the dump: \(reason). The incomplete store was removed.",
+            "Line \(line) of the dump: \(reason). No store was created.",
             [("line", line.json)]
         )
     }
@@ -120,7 +120,7 @@ struct Load: ParsableCommand, Interruptible {
     private func cut(_ line: UInt64) -> Failure {
         Failure(
             .damaged,
-            "The dump is truncated: it ends at line \(line), without a trailer. The incomplete store was removed; load "
+            "The dump is truncated: it ends at line \(line), without a trailer. No store was created; load "
                 + "a complete dump.",
             [("line", line.json)]
         )
