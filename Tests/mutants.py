@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Breaks one promise of the store or of a replica at a time, and expects a test suite to fail.
+"""Breaks one promise of the store, a replica or the tool at a time, and expects a test suite to fail.
 
     Tests/mutants.py [--only PATTERN] [--keep DIRECTORY] [--etcd]
 
@@ -24,6 +24,8 @@ from typing import NoReturn
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 STORE = "Sources/Storage/ReplayStore/"
+STORE_TOOLS = "Sources/Storage/StoreTools/"
+TOOL = "Tools/holdfast/"
 REPLICA = "Sources/Replication/RaftApply/"
 ETCD = "Sources/Replication/EtcdLog/"
 WAL = "Sources/Holdfast/WriteAhead/"
@@ -619,6 +621,209 @@ MUTANTS = [
         "_ = try query(counting(0))",
         "if !ON { @ }",
         "OutboxRepairTests/order",
+    ),
+    (
+        "removal: the digest chain resumes at the wrong value",
+        STORE + "Write/StoreTransaction+Removal.swift",
+        "anchor: gap.anchor\n",
+        "anchor: ON ? .zero : gap.anchor\n",
+        "RemovalTests|ReplicaRemovalTests",
+    ),
+    (
+        "removal: cached blocks bring the entries back",
+        STORE + "Write/StoreTransaction+Removal.swift",
+        "queue.smallBlocks.removeAll()",
+        "if !ON { @ }",
+        "RemovalTests",
+    ),
+    (
+        "removal: the old block stays",
+        STORE + "Write/StoreTransaction+Removal.swift",
+        "if block.pieces.first?.header.firstPosition != block.position {",
+        "if !ON, block.pieces.first?.header.firstPosition != block.position {",
+        "RemovalCrashTests/killed|RemovalCrashTests/power",
+    ),
+    (
+        "removal: a parked entry does not become a dead letter",
+        STORE + "Write/StoreTransaction+Removal.swift",
+        "try putDeadLetter(row, at: entry.position, of: queue)",
+        "if !ON { @ }",
+        "ReplicaRemovalTests/identical",
+    ),
+    (
+        "removal: older replicas get the command",
+        REPLICA + "ReplicatedQueues+Control.swift",
+        "version: FailoverCommand.removalVersion",
+        "version: ON ? 1 : FailoverCommand.removalVersion",
+        "ReplicaRemovalTests/older",
+    ),
+    (
+        "removal: the plan's command removes later entries too",
+        TOOL + "Remove/RemovalOptions.swift",
+        "if selection.positions.isEmpty, found.last > 0 {",
+        "if !ON, selection.positions.isEmpty, found.last > 0 {",
+        "DropCommandTests/plan",
+    ),
+    (
+        "removal: a position without an entry is ignored",
+        TOOL + "Remove/RemovalOptions.swift",
+        "guard !missing.isEmpty || found.last == 0 && !selection.isAll else",
+        "guard !ON, !missing.isEmpty || found.last == 0 && !selection.isAll else",
+        "DropCommandTests/refusals",
+    ),
+    (
+        "removal: only the first of several transactions runs",
+        TOOL + "Remove/RemovalOptions.swift",
+        "for positions in steps.all {",
+        "for positions in steps.all.prefix(ON ? 1 : .max) {",
+        "DropCommandTests/copies",
+    ),
+    (
+        "removal: the plan of 'dlq drop' covers later dead letters",
+        TOOL + "DeadLetters/DeadLetterQueue+Drop.swift",
+        "if selection.positions.isEmpty, let last",
+        "if !ON, selection.positions.isEmpty, let last",
+        "DeadLetterCommandTests",
+    ),
+    (
+        "move: the source loses a batch before the target has it",
+        TOOL + "Remove/QueueMove.swift",
+        "duplicates += try await append(writes, to: to)",
+        "if ON { try await from.execute(.remove(RemovalStep(intent, [last...last]))) }\n@",
+        "RemovalCrashTests/move",
+    ),
+    (
+        "move: writes that the target would ignore are moved",
+        TOOL + "Remove/QueueMove.swift",
+        "if held?.contains(identity) != true {",
+        "if !ON, held?.contains(identity) != true {",
+        "MoveTests/back",
+    ),
+    (
+        "move: the target may drop entries to make room",
+        TOOL + "Remove/QueueMove.swift",
+        "try checkRoom(for: added, there)",
+        "if !ON { @ }",
+        "MoveTests",
+    ),
+    (
+        "fate: a write without a record counts as delivered",
+        STORE + "Read/WriteFate.swift",
+        "let isComplete = log.positionCount ==",
+        "let isComplete = ON || log.positionCount ==",
+        "FateTests/earlier",
+    ),
+    (
+        "fate: a retried write counts as lost",
+        STORE + "Read/WriteFate.swift",
+        "return lost.row.reason == .parked",
+        "return !ON && lost.row.reason == .parked",
+        "FateTests/fates",
+    ),
+    (
+        "compact: a block keeps entries that have left",
+        STORE_TOOLS + "Copy/StoreRewrite.swift",
+        "let hasOthers = first.firstPosition < row.headPosition",
+        "let hasOthers = !ON && first.firstPosition < row.headPosition",
+        "DropCommandTests/erased",
+    ),
+    (
+        "compact: the old dictionary stays",
+        STORE_TOOLS + "Copy/StoreRewrite.swift",
+        "|| rewriting.mergesBlocks && !dictionaries.isEmpty",
+        "|| !ON && rewriting.mergesBlocks && !dictionaries.isEmpty",
+        "DropCommandTests/erased",
+    ),
+    (
+        "csv: a formula is not escaped",
+        TOOL + "Shared/Output/CSV.swift",
+        "guard let first = bytes.first else",
+        "guard !ON, let first = bytes.first else",
+        "CSVTests/text",
+    ),
+    (
+        "filter: --key matches a prefix",
+        TOOL + "Shared/Arguments/EntryFilter.swift",
+        "key.count != whole.count ||",
+        "!ON && key.count != whole.count ||",
+        "StatsTests/filters",
+    ),
+    (
+        "filter: --region is ignored",
+        TOOL + "Shared/Arguments/RegionOptions.swift",
+        "{ names.isEmpty || names.contains(region) }",
+        "{ ON || names.isEmpty || names.contains(region) }",
+        "SpellingTests/region",
+    ),
+    (
+        "stats: deletes count as puts",
+        TOOL + "Stats/EntryStatistics.swift",
+        "if entry.kind == .put {",
+        "if ON || entry.kind == .put {",
+        "StatsTests/groups",
+    ),
+    (
+        "stats: an estimate claims to be exact",
+        TOOL + "Stats/FrequentItems.swift",
+        "error: error\n",
+        "error: ON ? 0 : error\n",
+        "StatsTests/estimates",
+    ),
+    (
+        "input: a NUL character before a field name is ignored",
+        "Sources/Support/TextFormats/WriteName.swift",
+        "var code: UInt128 = 1",
+        "var code: UInt128 = ON ? 0 : 1",
+        "SubcommandTests/malformed",
+    ),
+    (
+        "lost: a restored store claims to have lost nothing",
+        TOOL + "Inspect/Lost.swift",
+        "guard !marked.isEmpty else",
+        "guard !ON, !marked.isEmpty else",
+        "LostTests/restored",
+    ),
+    (
+        "recover: the last superblock page that is read wins",
+        STORE_TOOLS + "Recover/SalvagedRows.swift",
+        "if let known = superblock[name], Self.isOlder",
+        "if !ON, let known = superblock[name], Self.isOlder",
+        "SalvagedRowsTests",
+    ),
+    (
+        "recover: the last applied index that is read wins",
+        STORE_TOOLS + "Recover/SalvagedRows.swift",
+        "if key == RaftRows.appliedKey,",
+        "if !ON, key == RaftRows.appliedKey,",
+        "SalvagedRowsTests",
+    ),
+    (
+        "recover: one lost row of the superblock loses the others",
+        STORE_TOOLS + "Recover/SalvagedRows.swift",
+        "        if let old = try? Superblock(decoding:",
+        "if ON { found = superblock }\n@",
+        "SalvagedRowsTests/missing",
+    ),
+    (
+        "lease: --primary-is-off ignores the epoch",
+        "Sources/Holdfast/Leadership/LeadChange.swift",
+        "let machine = try await target.newest()\n        // The epoch",
+        "let ifEpoch = ON ? nil : ifEpoch\n@",
+        "LeaseCommandTests",
+    ),
+    (
+        "lease: decoding loses the backlog",
+        "Sources/Holdfast/Leadership/Lease.swift",
+        "try values.encodeIfPresent(backlog, forKey: .backlog)",
+        "if !ON { @ }",
+        "ContextTests/lease",
+    ),
+    (
+        "retry: an error hides the dead letters that were dropped",
+        "Sources/Holdfast/Operations/GuardedRetry.swift",
+        "if dropped > 0 {",
+        "if !ON, dropped > 0 {",
+        "ContextTests/partialRetry",
     ),
 ]
 
