@@ -641,14 +641,14 @@ MUTANTS = [
         STORE + "Write/StoreTransaction+Removal.swift",
         "if block.pieces.first?.header.firstPosition != block.position {",
         "if !ON, block.pieces.first?.header.firstPosition != block.position {",
-        "RemovalCrashTests/killed|RemovalCrashTests/power",
+        "RemovalTests",
     ),
     (
         "removal: a parked entry does not become a dead letter",
         STORE + "Write/StoreTransaction+Removal.swift",
         "try putDeadLetter(row, at: entry.position, of: queue)",
         "if !ON { @ }",
-        "ReplicaRemovalTests/identical",
+        "RemovalTests",
     ),
     (
         "removal: older replicas get the command",

@@ -69,7 +69,9 @@ private struct QueueModel {
         var (random, model, sequence) = (SplitMix64(seed: seed), QueueModel(), UInt64(0))
         var controller = try await create()
         for round in 0..<150 {
-            if model.queued.count < 20 || Int.random(in: 0..<3, using: &random) == 0 {
+            // The changes below need a queue of at least 20 entries.
+            let entriesMin = max(20, model.queued.count + (Int.random(in: 0..<3, using: &random) == 0 ? 1 : 0))
+            while model.queued.count < entriesMin {
                 // Single writes are merged before a checkpoint, and batches are not.
                 let size = Bool.random(using: &random) ? 1 : Int.random(in: 2...40, using: &random)
                 for _ in 0..<(size == 1 ? 12 : 1) {
