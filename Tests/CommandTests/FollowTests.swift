@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("holdfast region follow, and the processes around it", .timeLimit(.minutes(5)), .throttled) struct FollowTests {
+@Suite("holdfast region follow, and the processes around it", .timeout(minutes: 5), .throttled) struct FollowTests {
     @Test("a background process of --exec outlives the tool, and can still log", arguments: [true, false])
     func background(follows: Bool) async throws {
         let store = try ToolStore()

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The tool on a store with leases", .timeLimit(.minutes(20)), .throttled) struct LeaseCommandTests {
+@Suite("The tool on a store with leases", .timeout(minutes: 20), .throttled) struct LeaseCommandTests {
     @Test("a failover says why it waits, and its number lets another command finish it") func off() throws {
         let store = try ToolStore("--lease", "1h")
         let service = try Service(opening: store.path)

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The tool beside a service", .timeLimit(.minutes(20)), .throttled) struct OpenStoreTests {
+@Suite("The tool beside a service", .timeout(minutes: 20), .throttled) struct OpenStoreTests {
     /// Uses that the store refuses, or that only print a plan, with their input.
     private static let refused: [(String, String?)] = [
         ("region fail STORE us", nil), ("region fail STORE eu --if-epoch 1", nil),

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Writes that pass through a pipe", .timeLimit(.minutes(5)), .throttled) struct PipedInputTests {
+@Suite("Writes that pass through a pipe", .timeout(minutes: 5), .throttled) struct PipedInputTests {
     private let store: ToolStore
     /// The environment of the tool, which saves unqueued input in the test's directory.
     private let environment: [String: String]

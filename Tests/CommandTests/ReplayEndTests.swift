@@ -4,7 +4,7 @@ import Testing
 
 @testable import HoldfastTool
 
-@Suite("The end of holdfast replay and of its commands", .timeLimit(.minutes(5)), .throttled) struct ReplayEndTests {
+@Suite("The end of holdfast replay and of its commands", .timeout(minutes: 5), .throttled) struct ReplayEndTests {
     @Test("after a signal, a send that hangs gets five more seconds, and its entries stay queued") func hanging() throws
     {
         let receiver = try CommandReceiver(1...100)

@@ -5,7 +5,7 @@ import Platform
 import TestSupport
 import Testing
 
-@Suite("The subcommands for a write-ahead log", .timeLimit(.minutes(20)), .throttled, .needsPython)
+@Suite("The subcommands for a write-ahead log", .timeout(minutes: 20), .throttled, .needsPython)
 struct ReplicationTests {
     private func run(_ command: String, _ d: WALDeployment) async throws -> Tool.Outcome {
         try await Tool.runBeside(command.split(separator: " ").map { $0 == "STORE" ? d.path : String($0) })

@@ -3,7 +3,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Text as other programs save it", .timeLimit(.minutes(5)), .throttled) struct SavedTextTests {
+@Suite("Text as other programs save it", .timeout(minutes: 5), .throttled) struct SavedTextTests {
     private let store: ToolStore
 
     init() throws { store = try ToolStore() }

@@ -7,7 +7,7 @@ import ToolOptions
 
 @testable import HoldfastTool
 
-@Suite("A subcommand that does not do its whole job", .timeLimit(.minutes(5)), .throttled) struct UnfinishedJobTests {
+@Suite("A subcommand that does not do its whole job", .timeout(minutes: 5), .throttled) struct UnfinishedJobTests {
     @Test("replay --once fails after a signal while entries are left", arguments: [SIGINT, SIGTERM])
     func once(signal: Int32) async throws {
         let store = try ToolStore()

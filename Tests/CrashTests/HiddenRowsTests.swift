@@ -140,7 +140,7 @@ import Testing
     /// Opening verifies the branch pages, so this one is damaged afterwards.
     @Test(
         "a retry of dead letters ends with an error if a branch page is damaged while the store is open",
-        .timeLimit(.minutes(10))
+        .timeout(minutes: 10)
     )
     func retried() async throws {
         let directory = try TemporaryDirectory()

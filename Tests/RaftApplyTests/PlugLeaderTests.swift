@@ -9,7 +9,7 @@ import Testing
 
 @testable import RaftApply
 
-@Suite("The leader on an engine with callbacks", .timeLimit(.minutes(10)), .throttled) struct PlugLeaderTests {
+@Suite("The leader on an engine with callbacks", .timeout(minutes: 10), .throttled) struct PlugLeaderTests {
     /// Whether `body` returns a value.
     private static func succeeds<Value>(_ body: () async throws -> Value?) async -> Bool { (try? await body()) != nil }
 

@@ -9,7 +9,7 @@ import Testing
 
 @testable import RaftApply
 
-@Suite("A member of an engine with callbacks that has lost something", .timeLimit(.minutes(10)), .throttled)
+@Suite("A member of an engine with callbacks that has lost something", .timeout(minutes: 10), .throttled)
 struct PlugRecoveryTests {
     private static func code(_ body: () async throws -> Void) async -> HoldfastError.Code? {
         do { try await body() } catch { return (error as? HoldfastError)?.code }

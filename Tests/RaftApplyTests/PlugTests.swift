@@ -10,7 +10,7 @@ import Testing
 @testable import RaftApply
 
 // Exclusive, because one test needs a free thread for an append while another thread writes a snapshot.
-@Suite("A controller on an engine with callbacks", .timeLimit(.minutes(10)), .exclusive) struct PlugTests {
+@Suite("A controller on an engine with callbacks", .timeout(minutes: 10), .exclusive) struct PlugTests {
     /// The entries of a short log, as an engine hands them over.
     private static func entries() async throws -> [LogEntry] {
         let entries = Lock<[LogEntry]>([])

@@ -4,7 +4,7 @@ import RaftApply
 import TestSupport
 import Testing
 
-@Suite("Leases on replicas", .timeLimit(.minutes(20)), .throttled) struct ReplicaLeaseTests {
+@Suite("Leases on replicas", .timeout(minutes: 20), .throttled) struct ReplicaLeaseTests {
     @Test("each command of version 3 is the same behind the log") func encoded() throws {
         var leased = Replicas.configuration
         leased.leaseMilliseconds = 7

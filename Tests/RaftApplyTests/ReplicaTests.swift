@@ -116,7 +116,7 @@ import Testing
         (options.logRetainedEntries, options.snapshotEveryBytes) = (4, 20_000)
     }
 
-    @Test("a replica continues to lead if the log cannot be trimmed, and reports the failure", .timeLimit(.minutes(10)))
+    @Test("a replica continues to lead if the log cannot be trimmed, and reports the failure", .timeout(minutes: 10))
     func untrimmable() async throws {
         let replicas = try await Replicas(MemoryLog(), count: 0)
         replicas.log.refusesTrims = true
@@ -139,7 +139,7 @@ import Testing
 
     @Test(
         "an empty replica starts from a snapshot and the log after it, even if nothing was appended for long",
-        .timeLimit(.minutes(10))
+        .timeout(minutes: 10)
     )
     func quiet() async throws {
         let replicas = try await Self.trimmed(keeping: 8)
@@ -158,7 +158,7 @@ import Testing
         await replicas.stopAll()
     }
 
-    @Test("an empty replica can start even if the newest snapshot was lost with its disk", .timeLimit(.minutes(10)))
+    @Test("an empty replica can start even if the newest snapshot was lost with its disk", .timeout(minutes: 10))
     func snapshotGone() async throws {
         let replicas = try await Self.trimmed(keeping: 0)
         let last = try await replicas.log.barrier()

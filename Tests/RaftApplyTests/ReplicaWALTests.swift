@@ -4,7 +4,7 @@ import RaftApply
 import TestSupport
 import Testing
 
-@Suite("Write-ahead replication on replicas", .timeLimit(.minutes(20)), .throttled) struct ReplicaWALTests {
+@Suite("Write-ahead replication on replicas", .timeout(minutes: 20), .throttled) struct ReplicaWALTests {
     @Test("each command of version 4 survives its encoding") func encoded() throws {
         let (base, head) = (WALPosition(index: 1, tag: 2), WALPosition(index: 3, tag: 4))
         let cursor = DatabaseCursor(deployment: 5, log: 6, position: head)

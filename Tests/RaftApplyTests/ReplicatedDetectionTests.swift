@@ -37,7 +37,7 @@ import Testing
         await replicas.stopAll()
     }
 
-    @Test("a replica that cannot reach the log refuses heartbeats", .timeLimit(.minutes(5)))
+    @Test("a replica that cannot reach the log refuses heartbeats", .timeout(minutes: 5))
     func unheard() async throws {
         let replicas = try await Replicas(MemoryLog())
         let controller = ReplicatedController(replicas.replicas[0])

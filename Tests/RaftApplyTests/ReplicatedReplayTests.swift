@@ -34,7 +34,7 @@ private final class Receiver: Sendable {
     }
 }
 
-@Suite("Replay of the queues of replicas", .timeLimit(.minutes(10)), .throttled) struct ReplicatedReplayTests {
+@Suite("Replay of the queues of replicas", .timeout(minutes: 10), .throttled) struct ReplicatedReplayTests {
     private static let settings = ReplaySettings(
         batchEntriesMax: 16,
         backoffBaseMilliseconds: 1,

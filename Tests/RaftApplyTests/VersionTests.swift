@@ -72,7 +72,7 @@ import Testing
         await replicas.stopAll()
     }
 
-    @Test("an upgrade cannot be completed while a member is older or absent", .timeLimit(.minutes(10)))
+    @Test("an upgrade cannot be completed while a member is older or absent", .timeout(minutes: 10))
     func unready() async throws {
         let replicas = try await Replicas(MemoryLog(), count: 0)
         let (log, controller) = (replicas.log, ReplicatedController(try await replicas.start("r0")))

@@ -7,7 +7,7 @@ import Testing
 @Suite(
     "The node and the tool as processes",
     .serialized,
-    .timeLimit(.minutes(20)),
+    .timeout(minutes: 20),
     .exclusive,
     .integration(needs: "etcd and Python")
 )

@@ -7,7 +7,7 @@ import Hummingbird
 import RegionFailover
 import Testing
 
-@Suite("A failover by HTTP", .serialized, .timeLimit(.minutes(5)), .exclusive, .integration(needs: "etcd"))
+@Suite("A failover by HTTP", .serialized, .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
 struct FailoverRequestTests {
     private struct Plan: Decodable {
         struct Region: Decodable {

@@ -9,7 +9,7 @@ import Testing
 @Suite(
     "Leases by HTTP, and a proxy that follows the lead",
     .serialized,
-    .timeLimit(.minutes(5)),
+    .timeout(minutes: 5),
     .exclusive,
     .integration(needs: "etcd")
 )

@@ -9,7 +9,7 @@ import Testing
 @Suite(
     "A replica in real setups",
     .serialized,
-    .timeLimit(.minutes(5)),
+    .timeout(minutes: 5),
     .exclusive,
     .integration(needs: "etcd and nginx")
 )

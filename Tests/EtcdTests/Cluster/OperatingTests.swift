@@ -6,7 +6,7 @@ import Platform
 import TestSupport
 import Testing
 
-@Suite("Operating holdfast-node", .serialized, .timeLimit(.minutes(5)), .exclusive, .integration(needs: "etcd"))
+@Suite("Operating holdfast-node", .serialized, .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
 struct OperatingTests {
     private static let deployment = #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000}"#
 

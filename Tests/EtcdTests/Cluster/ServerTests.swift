@@ -6,7 +6,7 @@ import RegionFailover
 import TestSupport
 import Testing
 
-@Suite("The HTTP server of a replica", .serialized, .timeLimit(.minutes(5)), .exclusive, .integration(needs: "etcd"))
+@Suite("The HTTP server of a replica", .serialized, .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
 struct ServerTests {
     private static let deployment = #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000}"#
     private static let fields = "Host: 127.0.0.1\r\n"

@@ -6,7 +6,7 @@ import Testing
 @Suite(
     "The tool on the directory of a replica",
     .serialized,
-    .timeLimit(.minutes(5)),
+    .timeout(minutes: 5),
     .exclusive,
     .integration(needs: "etcd")
 ) struct SocketTests {

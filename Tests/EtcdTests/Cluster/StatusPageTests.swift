@@ -6,7 +6,7 @@ import Testing
 
 @Suite(
     "The status page in a browser",
-    .timeLimit(.minutes(10)),
+    .timeout(minutes: 10),
     .exclusive,
     .integration(needs: "etcd, Chromium and Python's selenium")
 ) struct StatusPageTests {

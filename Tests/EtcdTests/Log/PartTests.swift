@@ -7,7 +7,7 @@ import RaftApply
 import ReplayStore
 import Testing
 
-@Suite("The parts of a log on etcd", .timeLimit(.minutes(1)), .throttled)
+@Suite("The parts of a log on etcd", .timeout(minutes: 1), .throttled)
 struct PartTests {
     private let endpoint: Endpoint
 

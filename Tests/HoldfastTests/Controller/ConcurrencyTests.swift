@@ -248,7 +248,7 @@ private final class GateTime: TimeSource {
         await controller.close()
     }
 
-    @Test("callers that stop calling do not hold up the others", .timeLimit(.minutes(5)))
+    @Test("callers that stop calling do not hold up the others", .timeout(minutes: 5))
     func fewerCallers() async throws {
         // Only with fast commits do callers run transactions on their own threads.
         let memory = FileManager.default.isWritableFile(atPath: "/dev/shm") ? "/dev/shm" : nil

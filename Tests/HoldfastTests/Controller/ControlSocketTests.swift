@@ -7,7 +7,7 @@ import TextFormats
 
 @testable import Holdfast
 
-@Suite("The control socket", .timeLimit(.minutes(10)), .throttled) struct ControlSocketTests {
+@Suite("The control socket", .timeout(minutes: 10), .throttled) struct ControlSocketTests {
     private static func append(_ sequence: Int, value: String = "v") -> String {
         #"append {"regions":["eu"]}"# + "\n"
             + #"{"origin":"us","incarnation":1,"sequence":\#(sequence),"key":"k","value":"\#(value)"}"#

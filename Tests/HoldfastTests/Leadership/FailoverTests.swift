@@ -8,7 +8,7 @@ import Testing
 @Suite("A failover of a controller", .throttled) struct FailoverTests {
     @Test(
         "a controller in another region notices that the primary has failed, and replaces it",
-        .timeLimit(.minutes(10))
+        .timeout(minutes: 10)
     )
     func elsewhere() async throws {
         let directory = try TemporaryDirectory()

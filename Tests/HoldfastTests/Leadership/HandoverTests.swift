@@ -5,7 +5,7 @@ import Platform
 import TestSupport
 import Testing
 
-@Suite("Many changes of the lead", .timeLimit(.minutes(60)), .throttled) struct HandoverTests {
+@Suite("Many changes of the lead", .timeout(minutes: 60), .throttled) struct HandoverTests {
     private static let changes = ProcessInfo.processInfo.environment["HOLDFAST_HANDOVERS"].flatMap { Int($0) } ?? 40
     private static let regions: [RegionID] = ["us", "eu", "ap"]
 

@@ -5,7 +5,7 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("Leases in a store", .timeLimit(.minutes(20)), .throttled) struct LeaseTests {
+@Suite("Leases in a store", .timeout(minutes: 20), .throttled) struct LeaseTests {
     /// A deployment with leases of a second, on a clock that only the test moves.
     private func leased(automatic: Bool = false) async throws -> Deployment {
         let deployment = try await Deployment(

@@ -7,7 +7,7 @@ import Zstd
 
 @testable import Holdfast
 
-@Suite("The receiver of batches", .timeLimit(.minutes(10)), .throttled) struct BatchReceiverTests {
+@Suite("The receiver of batches", .timeout(minutes: 10), .throttled) struct BatchReceiverTests {
     private struct Failed: Error {}
 
     private let time = ManualTime()

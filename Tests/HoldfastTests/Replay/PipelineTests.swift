@@ -5,7 +5,7 @@ import Testing
 
 @testable import Holdfast
 
-@Suite("Several batches in flight", .timeLimit(.minutes(10)), .throttled) struct PipelineTests {
+@Suite("Several batches in flight", .timeout(minutes: 10), .throttled) struct PipelineTests {
     private struct Refused: Error {}
 
     /// A region whose processes share one database, and a network that loses, repeats and reorders requests.

@@ -34,7 +34,7 @@ private final class Target: ReplayTarget {
     }
 }
 
-@Suite("The probes of a replay", .timeLimit(.minutes(10)), .throttled) struct ReplayProbeTests {
+@Suite("The probes of a replay", .timeout(minutes: 10), .throttled) struct ReplayProbeTests {
     @Test("a region that answers is never suspect, though its queue is empty and nobody sends heartbeats")
     func idle() async throws {
         let deployment = try await Deployment(suspectAfterMilliseconds: 4000)

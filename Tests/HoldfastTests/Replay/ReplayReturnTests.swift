@@ -13,7 +13,7 @@ private struct Refusal: Error {}
 /// The long waits of a region that has been away for a while.
 private let patient = ReplaySettings(backoffBaseMilliseconds: 30_000, backoffMaxMilliseconds: 30_000)
 
-@Suite("The return of a region", .timeLimit(.minutes(10)), .throttled) struct ReplayReturnTests {
+@Suite("The return of a region", .timeout(minutes: 10), .throttled) struct ReplayReturnTests {
     /// What ends the wait after a failed send.
     enum Sign: CaseIterable { case heartbeat, retry, pause, settings }
 

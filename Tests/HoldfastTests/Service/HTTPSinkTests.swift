@@ -5,7 +5,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The HTTP sink", .timeLimit(.minutes(10)), .throttled, .needsPython) struct HTTPSinkTests {
+@Suite("The HTTP sink", .timeout(minutes: 10), .throttled, .needsPython) struct HTTPSinkTests {
     private let directory: TemporaryDirectory
     private let region: LoopbackRegion
     private let controller: RegionFailoverController

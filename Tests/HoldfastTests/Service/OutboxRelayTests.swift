@@ -5,7 +5,7 @@ import Testing
 
 @testable import Holdfast
 
-@Suite("The batches of the outbox relay", .timeLimit(.minutes(10)), .throttled, .needsPython) struct OutboxRelayTests {
+@Suite("The batches of the outbox relay", .timeout(minutes: 10), .throttled, .needsPython) struct OutboxRelayTests {
     @Test("batches grow during a backlog, and shrink again behind a body limit") func growth() async throws {
         let directory = try TemporaryDirectory()
         let database = try RegionDatabase(directory.appending("us"))

@@ -4,7 +4,7 @@ import Platform
 import TestSupport
 import Testing
 
-@Suite("An outbox after a failover, a restore or a copy", .timeLimit(.minutes(20)), .throttled, .needsPython)
+@Suite("An outbox after a failover, a restore or a copy", .timeout(minutes: 20), .throttled, .needsPython)
 struct OutboxRepairTests {
     private struct Link: ControllerLink {
         let home: RegionService

@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("A region's outbox and ledger in real databases", .timeLimit(.minutes(20)), .throttled, .needsPython)
+@Suite("A region's outbox and ledger in real databases", .timeout(minutes: 20), .throttled, .needsPython)
 struct RegionDatabaseTests {
     private enum Engine { case sqlite, postgres }
 

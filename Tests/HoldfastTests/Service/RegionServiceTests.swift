@@ -6,7 +6,7 @@ import ServiceLifecycle
 import TestSupport
 import Testing
 
-@Suite("The service of a region", .timeLimit(.minutes(20)), .throttled, .needsPython) struct RegionServiceTests {
+@Suite("The service of a region", .timeout(minutes: 20), .throttled, .needsPython) struct RegionServiceTests {
     /// A link that a test can cut.
     private final class Link: ControllerLink {
         let home: RegionService

@@ -5,7 +5,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Delivery over TLS and HTTP/2", .timeLimit(.minutes(5)), .throttled, .integration(needs: "nginx and openssl"))
+@Suite("Delivery over TLS and HTTP/2", .timeout(minutes: 5), .throttled, .integration(needs: "nginx and openssl"))
 struct TLSDeliveryTests {
     private static let token = ["Authorization": "Bearer secret"]
 

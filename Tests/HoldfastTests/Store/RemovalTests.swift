@@ -184,7 +184,7 @@ private struct QueueModel {
         }
     }
 
-    @Test("the search for a refused write ends, although a long gap is among the suspects", .timeLimit(.minutes(5)))
+    @Test("the search for a refused write ends, although a long gap is among the suspects", .timeout(minutes: 5))
     func search() async throws {
         struct Refused: Error {}
         let controller = try await create()

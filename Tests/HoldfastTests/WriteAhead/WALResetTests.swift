@@ -6,7 +6,7 @@ import StoreTools
 import TestSupport
 import Testing
 
-@Suite("Resets of a write-ahead log", .timeLimit(.minutes(20)), .throttled, .needsPython) struct WALResetTests {
+@Suite("Resets of a write-ahead log", .timeout(minutes: 20), .throttled, .needsPython) struct WALResetTests {
     enum Loss: CaseIterable { case newStore, restoredBackup, olderFiles }
 
     @discardableResult

@@ -4,7 +4,7 @@ import Platform
 import TestSupport
 import Testing
 
-@Suite("Databases that differ from the write-ahead log", .timeLimit(.minutes(20)), .throttled, .needsPython)
+@Suite("Databases that differ from the write-ahead log", .timeout(minutes: 20), .throttled, .needsPython)
 struct WALResyncTests {
     @Test(
         "R1, R5 and R6: an idle store marks a wrong database, and clears the mark once it is replaced",

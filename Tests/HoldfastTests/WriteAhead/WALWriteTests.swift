@@ -4,7 +4,7 @@ import Platform
 import TestSupport
 import Testing
 
-@Suite("Writing through a write-ahead log", .timeLimit(.minutes(20)), .throttled, .needsPython) struct WALWriteTests {
+@Suite("Writing through a write-ahead log", .timeout(minutes: 20), .throttled, .needsPython) struct WALWriteTests {
     private typealias Refusal = DatabaseConnection.Failure
 
     private static let postgres = ConditionTrait.integration(needs: "PostgreSQL and Python's psycopg")
