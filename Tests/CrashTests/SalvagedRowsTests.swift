@@ -7,7 +7,7 @@ import Testing
 
 @testable import StoreTools
 
-@Suite("Recovery from the pages of several commits") struct SalvagedRowsTests {
+@Suite("Recovery from the pages of several commits", .throttled) struct SalvagedRowsTests {
     private static let now = Timestamp(milliseconds: 5000)
 
     /// The superblock of a replica after `writes` relayed writes, which has write-ahead replication from the third on.
