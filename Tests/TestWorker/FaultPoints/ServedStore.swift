@@ -97,7 +97,10 @@ enum ServedStore {
         guard FaultPoint.arm() else { throw HoldfastError(code: .invalidConfiguration, message: "no point '\(point)'") }
         // A client of the socket may have changed the settings.
         let present = try await controller.replaySettings(for: "eu")
-        for _ in 0..<1000 { try await controller.setReplaySettings(present, for: "eu") }
+        // No number of changes is certain to reach the journal. A reader that opened the store before the journal
+        // existed counts as a copy in progress, and commits bypass the journal for one second after it (`CopyWatch`).
+        let deadline = ContinuousClock.now + .seconds(60)
+        while ContinuousClock.now < deadline { try await controller.setReplaySettings(present, for: "eu") }
         throw HoldfastError(code: .invalidConfiguration, message: "'\(point)' was not reached")
     }
 }
