@@ -24,8 +24,8 @@ public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
         }
     }
 
-    // There are two pools, because a test's time limit and its reported duration include the wait in its own scope. So
-    // the long wait is that of the suite. The second pool limits the test cases of the suites that have been admitted.
+    // There are two pools, because a test's reported duration includes the wait in its own scope. So the long wait is
+    // that of the suite. The second pool limits the test cases of the suites that have been admitted.
     private static let suites = Pool()
     private static let cases = Pool()
 
@@ -40,13 +40,17 @@ public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
         test.isSuite || testCase != nil ? self : nil
     }
 
-    /// Runs the test when enough slots are free.
+    /// Runs the test when enough slots are free, and only then starts its `Timeout`.
     @concurrent public func provideScope(
         for test: Test,
         testCase: Test.Case?,
         performing function: @Sendable @concurrent () async throws -> Void
     ) async throws {
-        try await (test.isSuite ? Self.suites : Self.cases).with(weight) { try await function() }
+        if test.isSuite {
+            try await Self.suites.with(weight) { try await function() }
+        } else {
+            try await Self.cases.with(weight) { try await Timeout.enforce(for: test, on: function) }
+        }
     }
 }
 
