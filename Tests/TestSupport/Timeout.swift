@@ -2,8 +2,9 @@ public import Testing
 
 /// Fails and cancels a test case that hangs.
 ///
-/// Swift Testing's own time limit includes the wait for a slot of `ConcurrencyLimit`, so a quick test would fail behind
-/// the slow cases of another suite. Therefore `ConcurrencyLimit` enforces this timeout, once the case has its slot.
+/// Swift Testing's own time limit includes the time that a case is queued in `ConcurrencyLimit`, so a quick test could
+/// time out before it starts. `ConcurrencyLimit` therefore starts this timeout when it admits the case. The timeout has
+/// no effect in a suite without that trait.
 public struct Timeout: SuiteTrait, TestTrait {
     fileprivate let duration: Duration
 
@@ -28,9 +29,9 @@ public struct Timeout: SuiteTrait, TestTrait {
 }
 
 extension Trait where Self == Timeout {
-    /// Fails a test case that runs for longer than this.
+    /// Fails a test case that runs for longer than `minutes`.
     ///
-    /// A thorough run has more rounds, so it gets 30 minutes more.
+    /// With `HOLDFAST_THOROUGH=1`, tests run more iterations, so the timeout is 30 minutes longer.
     public static func timeout(minutes: Int) -> Self {
         Self(duration: .seconds(60 * Rounds.count(minutes, thorough: minutes + 30)))
     }
