@@ -99,7 +99,8 @@ struct Dump: ParsableCommand, Interruptible {
                         try printer.entry(entry.json(name, values))
                     }
                     done += UInt64(entries.count)
-                    StoreProgress.note(.read, done, of: UInt64(range.count))
+                    // A damaged row can span more positions than `range.count` can represent.
+                    StoreProgress.note(.read, done, of: region.through - region.head &+ 1)
                 }
                 return true
             }
