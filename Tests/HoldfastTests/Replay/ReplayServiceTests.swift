@@ -191,15 +191,16 @@ private struct Refusal: Error, CustomStringConvertible {
         try await controller.setReplaySettings(impatient, for: "eu-west-1")
         try await controller.append([write(1)], to: "eu-west-1")
         let attempts = Lock<[Int]>([])
-        let sink: ReplaySink = { batch in
-            attempts.withLock { $0.append(batch.attempt) }
-            throw Refusal(description: "no")
-        }
-        for life in 0..<3 {
+        for life in 1...3 as ClosedRange<UInt32> {
+            let sink: ReplaySink = { batch in
+                // Refuse only once per life, because the shutdown could cancel a later refusal before it is stored.
+                guard attempts.withLock({ $0.count }) < life else { throw RegionUnavailable("down") }
+                attempts.withLock { $0.append(batch.attempt) }
+                throw Refusal(description: "no")
+            }
             try await shipping(controller, moving: deployment.time, sink) { _ in
                 try await until {
-                    let stored = try await controller.statistics().first { $0.region == "eu-west-1" }?.attempts
-                    return attempts.withLock { $0.count > life && $0.last == Int(stored ?? 0) }
+                    try await controller.statistics().first { $0.region == "eu-west-1" }?.attempts == life
                 }
             }
             await controller.close()
@@ -209,9 +210,7 @@ private struct Refusal: Error, CustomStringConvertible {
                 time: deployment.time
             )
         }
-        let counted = attempts.withLock { $0 }
-        #expect(counted == Array(1...counted.count))
-        #expect(counted.count >= 3)
+        #expect(attempts.withLock { $0 } == [1, 2, 3])
         await controller.close()
     }
 
