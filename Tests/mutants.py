@@ -15,7 +15,6 @@ import os
 import pathlib
 import re
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -38,10 +37,7 @@ LONG_RUNS = {
     "a checkpoint beside transactions frees its records before it has ended": {"HOLDFAST_POWER_IMAGES": "600"},
 }
 # Faults that no test finds. They are reported, but do not change the exit status.
-KNOWN_SURVIVORS = {
-    "the new name is not synced after the swap",
-    "the data file has no space for the changes in the journal",
-}
+KNOWN_SURVIVORS = {"the data file has no space for the changes in the journal"}
 SWITCH = """
 private import Glibc
 
@@ -130,7 +126,7 @@ MUTANTS = [
         "Sources/Storage/StoreTools/Copy/StoreCompact.swift",
         "try system { () throws(SystemError) in try FileSystem.syncDirectory(path) }",
         "if !ON { @ }",
-        "PowerSubcommandTests",
+        "PowerSubcommandTests/compactionLasts",
     ),
     (
         "a copy is not compared before it takes the store's place",
@@ -249,7 +245,7 @@ MUTANTS = [
         STORE + "Write/Transactor.swift",
         "makeRoom(for: work.appends.calls, adding, pending: core.memtable.size)",
         "makeRoom(for: work.appends.calls, adding, pending: ON ? 0 : core.memtable.size)",
-        "FullAcknowledgeTests",
+        "FullAcknowledgeTests/journal",
     ),
     (
         "a page is believed whose rows do not fill it",
@@ -861,26 +857,24 @@ def mutate(clone: pathlib.Path) -> None:
 
 def build(clone: pathlib.Path, etcd: bool) -> pathlib.Path:
     """Builds the tests, and returns their program."""
-    scratch = ".build-etcd" if etcd else ".build-tests"
-    # The options of Tools/test, which compile fastest.
-    command = ["swift", "build", "--build-tests", "-debug-info-format", "none", "--scratch-path", scratch]
-    command += ["--configuration", "release", "-Xswiftc", "-Onone", "-Xswiftc", "-enable-testing", "-Xcc", "-O1"]
-    if etcd:
-        command += ["--traits", "Etcd,ServiceLifecycleSupport"]
-    built = subprocess.run(command, cwd=clone, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
+    command = [str(clone / "Tools/build-tests")] + (["--etcd"] if etcd else [])
+    built = subprocess.run(command, capture_output=True, text=True, check=False)
     if built.returncode:
-        fail(f"The mutants do not build:\n{built.stdout[-6000:]}")
-    return clone / scratch / "release/holdfastPackageTests.xctest"
+        fail(f"The mutants do not build:\n{built.stderr[-6000:]}")
+    return pathlib.Path(built.stdout.strip())
 
 
 def first_failure(program: pathlib.Path, name: str | None, suites: str, etcd: bool) -> str | None:
     """Runs suites with one mutant, or with none, until a test fails; returns None if all of them pass."""
     number, seconds = (number_of(name), MUTANT_SECONDS) if name else (0, 900)
     environment = dict(os.environ, HOLDFAST_MUTANT=str(number), HOLDFAST_INTEGRATION=str(int(etcd)))
+    # A mutant must fail the cases that CI runs.
+    environment["CI"] = "true"
     environment |= LONG_RUNS.get(name or "", {})
-    if etcd:
-        environment.setdefault("HOLDFAST_PYTHON", str(ROOT / ".build/python/bin/python3"))
+    environment.setdefault("HOLDFAST_PYTHON", str(ROOT / ".build/python/bin/python3") if etcd else sys.executable)
     command = [
+        sys.executable,
+        str(ROOT / "Tools/supervise"),
         "timeout",
         str(seconds),
         str(program),
@@ -896,12 +890,12 @@ def first_failure(program: pathlib.Path, name: str | None, suites: str, etcd: bo
         stderr=subprocess.STDOUT,
         text=True,
         errors="replace",
-        start_new_session=True,
     ) as process:
         assert process.stdout
         for line in process.stdout:
             if "recorded an issue" in line:
-                os.killpg(process.pid, signal.SIGKILL)
+                process.terminate()
+                process.stdout.read()
                 return re.sub(r"\x1b\[[0-9;]*m", "", line)[2:130].strip()
     return f"the tests hung or died with status {process.returncode}" if process.returncode else None
 

@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import http.server
+import itertools
 import json
 import os
 import pathlib
@@ -16,17 +17,23 @@ import threading
 import time
 import unittest
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 
 PROGRAMS = pathlib.Path(os.environ["HOLDFAST_PROGRAMS"]).resolve()
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 DEPLOYMENT = {"local": "us", "regions": ["us", "eu", "ap"], "suspectAfterMs": 3_600_000}
+# Added to the seeds of the random tests, so that CI runs other cases for each commit.
+SEED = int(os.environ.get("HOLDFAST_SEED", "0"))
+_port_numbers = itertools.count(os.getpid() * 101)
 
 
 def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return int(listener.getsockname()[1])
+    """A port below the ephemeral range, where no outgoing connection can take it while its server is down."""
+    for number in itertools.islice(_port_numbers, 10_000):
+        with socket.socket() as listener, contextlib.suppress(OSError):
+            listener.bind(("127.0.0.1", 10_000 + number % 10_000))
+            return int(listener.getsockname()[1])
+    raise OSError("No loopback port between 10,000 and 20,000 is free.")
 
 
 def until(condition: Callable[[], object]) -> None:
@@ -181,6 +188,11 @@ class ProgramTest(unittest.TestCase):
     def setUp(self) -> None:
         self.directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="holdfast-api-")))
         self._etcd = ""
+
+    def skipTest(self, reason: str) -> NoReturn:
+        if os.environ.get("CI") == "true":
+            self.fail(f"CI must run every test. {reason}")
+        super().skipTest(reason)
 
     def local(self, *options: object, name: str = "local", wrapper: Iterable[object] = ()) -> Node:
         node = Node(self.directory / name, *options, wrapper=wrapper)

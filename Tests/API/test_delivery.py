@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import zstandard
 from faulty_proxy import FaultyProxy
-from harness import PROGRAMS, ROOT, ProgramTest, free_port, tool, until, writes
+from harness import PROGRAMS, ROOT, SEED, ProgramTest, free_port, tool, until, writes
 
 ROUNDS = 300 if os.environ.get("HOLDFAST_THOROUGH") == "1" else 20
 ANNOUNCEMENTS = {"Accept-Encoding": "zstd", "Holdfast-Window": "8"}
@@ -122,8 +122,8 @@ class DeliveryTest(ProgramTest):
         self.assertEqual(plain, list(range(1, 6001)))
 
     def test_every_write_is_applied_once_and_in_order_through_faults_and_kills(self) -> None:
-        seeded, port, path = random.Random(1), free_port(), self.directory / "eu.sqlite"
-        proxy = self.enterContext(FaultyProxy(port, seed=2))
+        seeded, port, path = random.Random(SEED + 1), free_port(), self.directory / "eu.sqlite"
+        proxy = self.enterContext(FaultyProxy(port, seed=SEED + 2))
         self.addCleanup(proxy.shutdown)
 
         def is_listening() -> bool:

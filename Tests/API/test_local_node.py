@@ -11,7 +11,7 @@ import subprocess
 import sys
 import threading
 
-from harness import DEPLOYMENT, PROGRAMS, ROOT, Node, ProgramTest, free_port, tool, until, writes
+from harness import DEPLOYMENT, PROGRAMS, ROOT, SEED, Node, ProgramTest, free_port, tool, until, writes
 
 
 class LocalNodeTest(ProgramTest):
@@ -61,7 +61,7 @@ class LocalNodeTest(ProgramTest):
                 acknowledged.append(key)
 
     def test_loses_no_acknowledged_write_to_sigkill(self) -> None:
-        receiver, acknowledged, dice = self.receiver(), [], random.Random(52)
+        receiver, acknowledged, dice = self.receiver(), [], random.Random(SEED + 52)
         node = self.local("--region", f"eu={receiver.url}")
         node.post("/configure", DEPLOYMENT)
         counters = [itertools.count() for _ in range(8)]

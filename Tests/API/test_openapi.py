@@ -6,7 +6,7 @@ import pathlib
 import subprocess
 import sys
 
-from harness import DEPLOYMENT, Node, ProgramTest, writes
+from harness import DEPLOYMENT, SEED, Node, ProgramTest, writes
 
 # Most random names would only be refused as unknown regions. 507 is the right response once a random limit is reached.
 CONFIGURATION = """
@@ -32,7 +32,7 @@ class OpenAPITest(ProgramTest):
                 operation["parameters"] = [row for row in operation["parameters"] if row["name"] not in waits]
         (self.directory / "openapi.json").write_text(json.dumps(document))
         (self.directory / "schemathesis.toml").write_text(CONFIGURATION)
-        options = f"--checks {CHECKS} --phases coverage,fuzzing --seed 52 --request-timeout 60 --max-examples"
+        options = f"--checks {CHECKS} --phases coverage,fuzzing --seed {SEED + 52} --request-timeout 60 --max-examples"
         command = [pathlib.Path(sys.executable).with_name("schemathesis"), "run", "openapi.json", "--url", node.url]
         command += [*options.split(), os.environ.get("HOLDFAST_FUZZ_EXAMPLES", "5")]
         outcome = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=900, check=False)

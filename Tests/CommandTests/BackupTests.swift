@@ -84,17 +84,7 @@ import Testing
         #expect(try Tool.run(["restore", backup, "--to", store.path, "--yes"]).status == 73)
     }
 
-    /// Whether this system allows the tests to mount a file system: some containers do not.
-    private static let canMount: Bool = {
-        let isolated = ["--mount"] + (getuid() == 0 ? [] : ["--user", "--map-root-user"])
-        let outcome = try? Tool.run(isolated + ["mount", "-t", "tmpfs", "none", "/mnt"], program: "/usr/bin/unshare")
-        return outcome?.status == 0
-    }()
-
-    @Test(
-        "a backup on a read-only file system can be read, compared and restored",
-        .enabled(if: canMount, "needs a mount")
-    )
+    @Test("a backup on a read-only file system can be read, compared and restored", .needsMount(.tmpfs))
     func readOnlyMedium() throws {
         let store = try filled()
         let (backup, restored) = (store.directory.appending("backup"), store.directory.appending("restored"))

@@ -44,7 +44,7 @@ import Testing
 
     @Test(
         "replay --post follows no redirect, names the new address, and blames no write",
-        arguments: [301, 302, 303, 307, 308]
+        arguments: Rounds.allInCI([301, 302, 303, 307, 308])
     )
     func redirected(status: Int) throws {
         try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")
@@ -111,7 +111,7 @@ import Testing
 
     @Test(
         "replay --post blames no write for the credentials or the path, and names the cause",
-        arguments: [("401", "credentials"), ("digest", "credentials"), ("404", "check the path")]
+        arguments: Rounds.allInCI([("401", "credentials"), ("digest", "credentials"), ("404", "check the path")])
     )
     func misconfigured(path: String, cause: String) throws {
         try receiver.store.run("region replay", "eu", "--attempts-max", "1", "--exhausted", "park")

@@ -26,7 +26,10 @@ import Testing
         #expect(digest.lines == [printed])
     }
 
-    @Test("the Python reader finds the same entries and the same digest as the tool", arguments: 0..<6 as Range<UInt64>)
+    @Test(
+        "the Python reader finds the same entries and the same digest as the tool",
+        arguments: Rounds.seeds(2, thorough: 6)
+    )
     func agrees(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         let limits = seed % 2 == 0 ? [] : ["--limit-entries", "900", "--overflow", "dropOldest"]

@@ -105,7 +105,7 @@ import Testing
 
     @Test(
         "the limit that doctor advises on a full disk makes room",
-        .enabled(if: MountedDisk.tmpfs.refusal == nil, "no mount here: \(MountedDisk.tmpfs.refusal ?? "")")
+        .needsMount(.tmpfs)
     )
     func fullDisk() throws {
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)

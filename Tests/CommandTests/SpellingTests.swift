@@ -11,7 +11,10 @@ import Testing
         [[]] + command.configuration.subcommands.flatMap { sub in paths(of: sub).map { [sub._commandName] + $0 } }
     }
 
-    @Test("each help text fits into 80 columns, and shows no old spelling", arguments: paths(of: HoldfastTool.self))
+    @Test(
+        "each help text fits into 80 columns, and shows no old spelling",
+        arguments: Rounds.allInCI(paths(of: HoldfastTool.self))
+    )
     func help(path: [String]) throws {
         let help = try Tool.run(path + ["--help"])
         #expect(help.status == 0 && help.lines.filter { $0.count > 80 } == [])

@@ -25,18 +25,18 @@ import Testing
     /// The subcommands that refuse a URL.
     private static let needFiles = ["check", "compact", "restore", "load", "replay", "drain", "crashtest", "diff"]
 
+    @Test("on a full disk, each subcommand does the same as with a path", .needsMount(.tmpfs))
+    func fullDisk() throws { try subcommands(state: .onFullDisk) }
+
     @Test(
         "each subcommand does the same as with a path",
-        arguments: StoreSetup.all.filter { $0.testDescription != "in use" }
+        arguments: StoreSetup.withoutMount.filter { $0.testDescription != "in use" }
     )
     func subcommands(state: StoreSetup) throws {
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
         if case .files(let make) = state.making {
             try make(directory.appending("store"))
         } else {
-            if let refusal = MountedDisk.tmpfs.refusal {
-                return print("a full disk needs a mount of its own: \(refusal)")
-            }
             try state.content.make(directory.appending("store"))
         }
         let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })

@@ -28,11 +28,11 @@ import Testing
         }
     }
 
-    @Test("each subcommand does what it must to a store, whatever its state", arguments: StoreSetup.all)
+    @Test("each subcommand does what it must to a store on a full disk", .needsMount(.tmpfs))
+    func fullDisk() throws { try subcommands(state: .onFullDisk) }
+
+    @Test("each subcommand does what it must to a store, whatever its state", arguments: StoreSetup.withoutMount)
     func subcommands(state: StoreSetup) throws {
-        if case .onFullDisk = state.making, let refusal = MountedDisk.tmpfs.refusal {
-            return print("a full disk needs a mount of its own: \(refusal)")
-        }
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
         var facts = state.content.facts
         if case .files(let make) = state.making {
@@ -42,7 +42,7 @@ import Testing
             facts = found
         }
         try state.content.make(directory.appending("equal"))
-        // The states take turns, so that a quick run still uses each subcommand on a quarter of them.
+        // The states take turns, so that even the smallest sample uses every subcommand.
         let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })
         for (number, use) in Rounds.sample(SubcommandUse.all, step: 4, offset: turn).enumerated() {
             let place = directory.appending("\(number)")

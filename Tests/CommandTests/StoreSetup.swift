@@ -42,6 +42,9 @@ struct StoreSetup: Sendable, CustomTestStringConvertible {
     var content = Content.worked
     let making: Making
 
+    static let onFullDisk = StoreSetup(testDescription: "on a full disk", making: .onFullDisk)
+    /// The states that need no privileges.
+    static let withoutMount = all.filter { $0.testDescription != onFullDisk.testDescription }
     static let all =
         [
             StoreSetup("new", .new) { try Content.new.make($0) },
@@ -49,7 +52,7 @@ struct StoreSetup: Sendable, CustomTestStringConvertible {
             StoreSetup(testDescription: "in use", making: .inUse),
             StoreSetup("killed") { try Service($0).kill() },
             StoreSetup("killed during a checkpoint") { try #require(try Service($0).kill(at: "commitAfter")) },
-            StoreSetup(testDescription: "on a full disk", making: .onFullDisk),
+            onFullDisk,
             StoreSetup("copied while in use") { path in
                 let service = try Service(path + "-original")
                 try run(["-a", path + "-original", path], program: "/bin/cp")

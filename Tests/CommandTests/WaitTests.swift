@@ -24,9 +24,9 @@ import Testing
 
     @Test(
         "a waiting subcommand names the process that has the store open, and continues when that process closes it",
-        arguments: [
+        arguments: Rounds.allInCI([
             ["ack", "--region", "eu", "--through", "1"], ["compact", "--in-place", "--yes"], ["digest"], ["upgrade"],
-        ]
+        ])
     )
     func tells(subcommand: [String]) throws {
         let store = try ToolStore()

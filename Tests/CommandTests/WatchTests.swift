@@ -130,9 +130,9 @@ import Testing
     @Test(
         "queues --watch restores the terminal, however it ends",
         .needsPython,
-        arguments: [
+        arguments: Rounds.allInCI([
             ("q", 0), ("interrupt", 2), ("terminate", 15), ("stop", 0), ("resize", 0), ("none", 0),
-        ]
+        ])
     )
     func terminal(action: String, signal: Int) throws {
         let store = try ToolStore()

@@ -6,13 +6,9 @@ import Testing
 
 /// Tests a crashed store whose disk cannot read a page, or has lost a file of the journal.
 @Suite("A store on a bad disk", .serialized, .throttled) struct BadSectorTests {
-    private static func number(_ variable: String, _ standard: Int) -> Int {
-        ProcessInfo.processInfo.environment[variable].flatMap { Int($0) } ?? standard
-    }
-
     @Test("a bad sector or a missing file costs only the records in it, and a recovery tells which entries are gone")
     func recovered() throws {
-        let (count, first) = (Self.number("HOLDFAST_ROT_SECTORS", 4), UInt64(Self.number("HOLDFAST_ROT_SEED", 7)))
+        let (count, first) = (Rounds.count(4, variable: "HOLDFAST_ROT_SECTORS"), Rounds.seed(7))
         let tools = try TemporaryDirectory()
         let library = try Tool.library("unreadable", in: tools.path)
         var (tally, seed, left) = (RotTally(), first, count)
@@ -85,15 +81,15 @@ import Testing
     }
 
     @Test("of 200 writes that only the journal has, a bad sector costs at most one") func onlyInJournal() throws {
-        let (count, seed) = (Self.number("HOLDFAST_ROT_SECTORS", 4), UInt64(Self.number("HOLDFAST_ROT_SEED", 7)))
+        let (count, seed) = (Rounds.count(4, variable: "HOLDFAST_ROT_SECTORS"), Rounds.seed(7))
         var random = SplitMix64(seed: seed)
         let directory = try TemporaryDirectory()
         let library = try Tool.library("unreadable", in: directory.path)
         let store = try killed(in: directory)
         var lost = 0
         for image in 0..<count {
-            // The pages behind the last record have no write.
-            let page = Int.random(in: 0..<256, using: &random)
+            // The pages behind the last record have no write, so the first image takes one that certainly has.
+            let page = Int.random(in: image == 0 ? 10..<190 : 0..<256, using: &random)
             let new = directory.appending("new-\(image)")
             let outcome = try Tool.run(
                 ["recover", store, "--to", new],

@@ -8,12 +8,8 @@ import Testing
 ///
 /// Each damage makes an image of its own, on which the tool, a recovery and a service run.
 @Suite("A damaged store file", .serialized, .throttled) struct BitRotTests {
-    private static func count(_ variable: String, _ standard: Int) -> Int {
-        ProcessInfo.processInfo.environment[variable].flatMap { Int($0) } ?? standard
-    }
-
-    /// The first store of this seed has dead letters and long queues, so that its file has few free pages.
-    private static let seed = UInt64(count("HOLDFAST_ROT_SEED", 20_261_151))
+    /// The first store of the default seed has dead letters and long queues, so that its file has few free pages.
+    private static let seed = Rounds.seed(20_261_151)
     /// The number of images of one store; tests that damage whole pages make one for each page instead.
     private static let imagesOfStore = 100
 
@@ -55,7 +51,7 @@ import Testing
 
     @Test("with one flipped bit, every subcommand, a recovery and a service give the right result or an error")
     func flips() throws {
-        try run("bit rot, flips", Self.count("HOLDFAST_ROT_FLIPS", 4)) { subject, _, random in
+        try run("bit rot, flips", Rounds.count(4, variable: "HOLDFAST_ROT_FLIPS")) { subject, _, random in
             Self.flip(RotSubject.dataFile, of: subject, &random)
         }
     }
@@ -64,7 +60,8 @@ import Testing
         "with one flipped bit in the files of a crashed store, subcommands, recoveries and services are right or report it"
     )
     func crashedFlips() throws {
-        try run("bit rot, crashed", Self.count("HOLDFAST_ROT_FLIPS", 4), isCrashed: true) { subject, _, random in
+        let count = Rounds.count(4, variable: "HOLDFAST_ROT_FLIPS")
+        try run("bit rot, crashed", count, isCrashed: true) { subject, _, random in
             try Self.flip(
                 #require(subject.writtenPages.keys.sorted().randomElement(using: &random)),
                 of: subject,
@@ -95,7 +92,7 @@ import Testing
         "with one flipped bit in LMDB's own structures, all subcommands, recoveries and services are right or report it"
     )
     func structure() throws {
-        try run("bit rot, structure", Self.count("HOLDFAST_ROT_STRUCTURE", 1)) { subject, _, random in
+        try run("bit rot, structure", Rounds.count(1, variable: "HOLDFAST_ROT_STRUCTURE")) { subject, _, random in
             let path = try subject.write(subject.bytes)
             defer { try? subject.remove(path) }
             let seed = UInt64.random(in: 0...(.max), using: &random)
@@ -110,7 +107,8 @@ import Testing
     }
 
     @Test("with two values exchanged, every subcommand gives the right result or an error") func swaps() throws {
-        try run("bit rot, swaps", Self.count("HOLDFAST_ROT_SWAPS", 2), isInPlace: false) { subject, _, random in
+        let count = Rounds.count(2, variable: "HOLDFAST_ROT_SWAPS")
+        try run("bit rot, swaps", count, isInPlace: false) { subject, _, random in
             let path = try subject.write(subject.bytes)
             defer { try? subject.remove(path) }
             let what = try Self.swap(path + "/store", &random)
@@ -148,9 +146,9 @@ import Testing
 
     @Test("with the data file cut off at a page, every subcommand gives the right result or an error")
     func truncations() throws {
-        try run("truncations", Self.count("HOLDFAST_ROT_PAGES", 2)) { subject, index, random in
+        try run("truncations", Rounds.count(2, variable: "HOLDFAST_ROT_PAGES")) { subject, index, random in
             let pages = subject.bytes.count / 4096
-            let isAll = Self.count("HOLDFAST_ROT_PAGES", 2) >= pages
+            let isAll = Rounds.count(2, variable: "HOLDFAST_ROT_PAGES") >= pages
             guard !isAll || index < pages else { return nil }
             let kept = isAll ? index : Int.random(in: 0..<pages, using: &random)
             return (RotSubject.dataFile, "\(kept) of \(pages) pages kept", Data(subject.bytes.prefix(kept * 4096)))
@@ -158,9 +156,9 @@ import Testing
     }
 
     @Test("with a page of zeros, every subcommand gives the right result or an error") func zeros() throws {
-        try run("zeroed pages", Self.count("HOLDFAST_ROT_PAGES", 2)) { subject, index, random in
+        try run("zeroed pages", Rounds.count(2, variable: "HOLDFAST_ROT_PAGES")) { subject, index, random in
             let pages = subject.bytes.count / 4096
-            let isAll = Self.count("HOLDFAST_ROT_PAGES", 2) > pages
+            let isAll = Rounds.count(2, variable: "HOLDFAST_ROT_PAGES") > pages
             guard !isAll || index <= pages else { return nil }
             // Index 0 erases both meta pages.
             let page = index == 0 ? 0 : isAll ? index - 1 : Int.random(in: 0..<pages, using: &random)

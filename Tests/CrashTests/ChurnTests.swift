@@ -10,11 +10,8 @@ import TestSupport
 import Testing
 
 @Suite("A store in long use", .serialized, .throttled) struct ChurnTests {
-    private static func number(_ name: String, or standard: Int) -> Int {
-        ProcessInfo.processInfo.environment[name].flatMap { Int($0) } ?? standard
-    }
-    private static let cycles = number("HOLDFAST_CHURN_CYCLES", or: 250)
-    private static let drainMiB = number("HOLDFAST_CHURN_MIB", or: 32)
+    private static let cycles = Rounds.count(250, variable: "HOLDFAST_CHURN_CYCLES")
+    private static let drainMiB = Rounds.count(32, variable: "HOLDFAST_CHURN_MIB")
 
     /// Appends, delivers and acknowledges batches, and keeps some entries in the queue.
     private struct Churn {

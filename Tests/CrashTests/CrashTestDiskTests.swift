@@ -11,9 +11,13 @@ import Testing
         return try disk.run(in: directory.path, "/bin/sh", words)
     }
 
-    @Test("crashtest leaves its mount point unchanged, and prints its results", arguments: MountedDisk.allCases)
-    fileprivate func mountPoint(disk: MountedDisk) throws {
-        if let refusal = disk.refusal { return print("no \(disk): \(refusal)") }
+    @Test("crashtest leaves the mount point of a tmpfs unchanged, and prints its results", .needsMount(.tmpfs))
+    func tmpfs() throws { try checkMountPoint(of: .tmpfs) }
+
+    @Test("crashtest leaves the mount point of an ext4 unchanged, and prints its results", .needsMount(.ext4))
+    func ext4() throws { try checkMountPoint(of: .ext4) }
+
+    private func checkMountPoint(of disk: MountedDisk) throws {
         let directory = try TemporaryDirectory()
         let script = #""$0" crashtest "$1" --rounds 1 --seed 1; status=$?; ls "$1" >&2; exit $status"#
         let outcome = try run(disk, in: directory, script)
@@ -25,7 +29,7 @@ import Testing
 
     @Test(
         "on a full disk crashtest gives no result, and says how much space it needs",
-        .enabled(if: MountedDisk.tmpfs.refusal == nil, "needs a mount of its own"),
+        .needsMount(.tmpfs),
         arguments: [0, 64, 1000]
     )
     func fullDisk(kibibytes: Int) throws {

@@ -5,8 +5,7 @@ import TestSupport
 import Testing
 
 @Suite("A process that is killed at a call that changes a file", .serialized, .throttled) struct FileCallKillTests {
-    private static let kills =
-        ProcessInfo.processInfo.environment["HOLDFAST_KILL_CALLS"].flatMap { Int($0) } ?? 24
+    private static let kills = Rounds.count(24, variable: "HOLDFAST_KILL_CALLS")
 
     /// A store, and a worker with a library that counts its calls that change files.
     private struct Site {
@@ -26,7 +25,7 @@ import Testing
 
     @Test(
         "a process that is killed at any call that changes a file keeps its promises, even if the call is torn",
-        arguments: [20_261_123 as UInt64]
+        arguments: [Rounds.seed(20_261_123)]
     )
     func kills(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)

@@ -32,7 +32,8 @@ struct FileFault: Sendable, CustomTestStringConvertible {
     /// A quick run omits `EDQUOT`, which takes the same paths as `ENOSPC`, and lasting failures of the minor calls.
     static var sample: [Self] {
         guard FileFaultTests.seeds == nil else { return all }
-        return all.filter { $0.number != EDQUOT && !($0.lasts && $0.calls == "other" && $0.number == EIO) }
+        let distinct = all.filter { $0.number != EDQUOT && !($0.lasts && $0.calls == "other" && $0.number == EIO) }
+        return Rounds.allInCI(distinct)
     }
 
     var name: String {
@@ -55,7 +56,7 @@ struct FileFault: Sendable, CustomTestStringConvertible {
 }
 
 @Suite("A disk that fails", .throttled) struct FileFaultTests {
-    static let seeds = ProcessInfo.processInfo.environment["HOLDFAST_DISK_FAULT_SEEDS"].flatMap { UInt64($0) }
+    static let seeds = Rounds.setting("HOLDFAST_DISK_FAULT_SEEDS").map { UInt64($0) }
 
     private static let library: Result<(TemporaryDirectory, String), any Error> = Result {
         let directory = try TemporaryDirectory()

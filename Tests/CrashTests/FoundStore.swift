@@ -16,8 +16,7 @@ struct PowerTally {
     var outcomes: [String: Int] = [:]
     var retried = 0
 
-    static let imagesWanted =
-        ProcessInfo.processInfo.environment["HOLDFAST_POWER_IMAGES"].flatMap { Int($0) } ?? 100
+    static let imagesWanted = Rounds.count(100, variable: "HOLDFAST_POWER_IMAGES")
 
     func words(_ counts: [String: Int]) -> String {
         counts.sorted { $0.key < $1.key }.map { "\($0.value) \($0.key)" }.joined(separator: ", ")

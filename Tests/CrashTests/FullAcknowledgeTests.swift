@@ -4,8 +4,7 @@ import TestSupport
 import Testing
 
 @Suite("Acknowledgements on a full disk", .serialized, .throttled) struct FullAcknowledgeTests {
-    private static let count =
-        ProcessInfo.processInfo.environment["HOLDFAST_FULL_ACKNOWLEDGEMENTS"].flatMap { Int($0) }
+    private static let count = Rounds.setting("HOLDFAST_FULL_ACKNOWLEDGEMENTS")
 
     /// Acknowledges on a full disk, in a worker that reports each failure.
     private func acknowledge(_ disk: MountedDisk, _ count: Int, isFilledByOthers: Bool, seed: UInt64) throws {
@@ -27,7 +26,7 @@ import Testing
 
     @Test(
         "on a full tmpfs every acknowledgement succeeds, and then appends succeed again without a restart",
-        .enabled(if: MountedDisk.tmpfs.refusal == nil, "no mount here: \(MountedDisk.tmpfs.refusal ?? "")"),
+        .needsMount(.tmpfs),
         arguments: [(false, 1), (true, 2)] as [(Bool, UInt64)]
     )
     func tmpfs(isFilledByOthers: Bool, seed: UInt64) throws {
@@ -36,10 +35,7 @@ import Testing
 
     @Test(
         "on a full ext4 every acknowledgement succeeds, and then appends succeed again without a restart",
-        .enabled(
-            if: MountedDisk.ext4.refusal == nil,
-            "no ext4 on a loop device here: \(MountedDisk.ext4.refusal ?? "")"
-        ),
+        .needsMount(.ext4),
         arguments: [(false, 3), (true, 4)] as [(Bool, UInt64)]
     )
     func ext4(isFilledByOthers: Bool, seed: UInt64) throws {
@@ -48,13 +44,13 @@ import Testing
 
     @Test(
         "changes that are only in the journal have space in the data file, even if others fill the disk",
-        .enabled(if: MountedDisk.tmpfs.refusal == nil, "no mount here: \(MountedDisk.tmpfs.refusal ?? "")")
+        .needsMount(.tmpfs)
     )
     func journal() throws {
         let directory = try TemporaryDirectory(in: MountedDisk.fastDirectory)
         let place = directory.appending("disk")
         let arguments = ["journal", place + "/store", place + "/filler"]
         let outcome = try MountedDisk.tmpfs.run(in: directory.path, Tool.worker, arguments)
-        #expect(outcome.lines == ["delivered through 1300"], "\(outcome.errorOutput)")
+        #expect(outcome.lines == ["delivered through 980"], "\(outcome.errorOutput)")
     }
 }

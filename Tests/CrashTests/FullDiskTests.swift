@@ -14,18 +14,12 @@ private enum SmallDisk {
         let isolated = ["--mount"] + (getuid() == 0 ? [] : ["--user", "--map-root-user"])
         return try Tool.run(isolated + ["sh", "-c", mounted, "sh", directory, script], program: "/usr/bin/unshare")
     }
-
-    /// Whether this system allows the tests to mount a disk: some containers do not.
-    static let isThere: Bool = {
-        guard let directory = try? TemporaryDirectory() else { return false }
-        return (try? run(directory.path, "true").status) == 0
-    }()
 }
 
 @Suite("A full disk", .serialized, .throttled) struct FullDiskTests {
     @Test(
         "a full disk refuses appends, accepts every acknowledgement, and is used again once there is room",
-        .enabled(if: SmallDisk.isThere, "needs a mount of its own: root, or user namespaces"),
+        .needsMount(.tmpfs),
         arguments: Rounds.sample([1, 2] as [UInt64], step: 2)
     )
     func acknowledges(seed: UInt64) throws {

@@ -15,11 +15,11 @@ import Testing
         var wasKilled: Bool
     }
 
-    private static let rounds = ProcessInfo.processInfo.environment["HOLDFAST_KILL_ROUNDS"].flatMap { Int($0) } ?? 10
+    private static let rounds = Rounds.count(10, variable: "HOLDFAST_KILL_ROUNDS")
 
     @Test(
         "after random kills, the store has every acknowledged write once, and in order",
-        arguments: [20_261_123 as UInt64]
+        arguments: [Rounds.seed(20_261_123)]
     )
     func keepsAcknowledgedWrites(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

@@ -68,7 +68,9 @@ private struct Site {
 @Suite("Processes that create a store in one directory", .throttled) struct NewStoreTests {
     @Test(
         "if two subcommands create a store in one directory, the first to finish succeeds, and the other is refused",
-        arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.restore, .load, .create])
+        arguments: Rounds.allInCI(
+            Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.restore, .load, .create])
+        )
     )
     fileprivate func second(first: Maker, second: Maker) throws {
         let site = try Site()
@@ -87,7 +89,9 @@ private struct Site {
 
     @Test(
         "while a subcommand holds a new directory, any other one is refused and changes nothing",
-        arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.backup, .load, .recover, .create])
+        arguments: Rounds.allInCI(
+            Rounds.pairs(Maker.allCases.filter { $0 != .create }, [Maker.backup, .load, .recover, .create])
+        )
     )
     fileprivate func held(first: Maker, second: Maker) throws {
         let site = try Site()
@@ -170,8 +174,8 @@ private struct Site {
 
     @Test(
         "every subcommand that writes a store reports a full disk as such, and leaves no files on it",
-        .enabled(if: MountedDisk.tmpfs.refusal == nil, "needs a mount of its own"),
-        arguments: Rounds.pairs(Maker.allCases.filter { $0 != .create }, [256, 100, 8])
+        .needsMount(.tmpfs),
+        arguments: Rounds.allInCI(Rounds.pairs(Maker.allCases.filter { $0 != .create }, [256, 100, 8]))
     )
     fileprivate func fullDisk(maker: Maker, kibibytes: Int) throws {
         let site = try Site()

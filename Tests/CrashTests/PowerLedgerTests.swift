@@ -38,7 +38,7 @@ import Testing
 
     @Test(
         "after a power loss a receiver's store has every applied write, and no call is half done",
-        arguments: [20_261_123 as UInt64]
+        arguments: [Rounds.seed(20_261_123)]
     )
     func keepsWhatWasApplied(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

@@ -10,7 +10,7 @@ import Testing
     private static let imagesOfCut = 5
     private static let imagesOfWorkload = 100
 
-    @Test("a power loss removes nothing that was promised, and adds nothing", arguments: [20_261_123 as UInt64])
+    @Test("a power loss removes nothing that was promised, and adds nothing", arguments: [Rounds.seed(20_261_123)])
     func keepsPromises(seed: UInt64) async throws {
         let workloads = max(1, PowerTally.imagesWanted / Self.imagesOfWorkload)
         var tally = PowerTally()

@@ -84,10 +84,10 @@ enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
 
     @Test(
         "after a power loss the old store is complete, and the new one is complete or refused",
-        arguments: PowerSubcommand.allCases
+        arguments: Rounds.allInCI(PowerSubcommand.allCases)
     )
     func leavesAllOrNothing(subcommand: PowerSubcommand) async throws {
-        let seed = 20_261_123 as UInt64
+        let seed = Rounds.seed(20_261_123)
         var random = SplitMix64(seed: seed)
         let recorder = try Self.recorder(seed: seed)
         let store = recorder.root + "/store"
@@ -130,6 +130,20 @@ enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
         print(
             "power loss under \(subcommand): \(tally.images) images of \(tally.cuts) cuts: \(tally.words(tally.outcomes))"
         )
+    }
+
+    /// Both files have the same entries, but the store's next commits go only to the new one.
+    @Test("a power loss after a compaction does not bring back the old data file") func compactionLasts() throws {
+        let recorder = try Self.recorder(seed: 1)
+        let file = URL(fileURLWithPath: recorder.root + "/store/data.mdb")
+        let (before, old) = (try Disk(recorder.root), try Data(contentsOf: file))
+        let trace = try recorder.record(PowerSubcommand.compact.arguments(recorder.root, ""))
+        let new = try Data(contentsOf: file)
+        try #require(new != old)
+        var random = SplitMix64(seed: 1)
+        var disk = before
+        for event in trace.events { try disk.happen(event) }
+        #expect(Data(try #require(disk.image(.none, &random).files["/store/data.mdb"])) == new)
     }
 
     @Test("after a power loss a new replica opens, and reaches the same state by the same log")

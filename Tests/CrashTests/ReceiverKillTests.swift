@@ -6,8 +6,7 @@ import TestSupport
 import Testing
 
 @Suite("A receiver that is killed at random", .serialized, .throttled) struct ReceiverKillTests {
-    private static let rounds =
-        ProcessInfo.processInfo.environment["HOLDFAST_RECEIVER_ROUNDS"].flatMap { Int($0) } ?? 30
+    private static let rounds = Rounds.count(30, variable: "HOLDFAST_RECEIVER_ROUNDS")
 
     /// The results of all rounds.
     private struct Tally {
@@ -72,7 +71,7 @@ import Testing
 
     @Test(
         "a receiver that is killed at random applies every write exactly once, and in order",
-        arguments: [20_261_123 as UInt64]
+        arguments: [Rounds.seed(20_261_123)]
     )
     func exactlyOnce(seed: UInt64) async throws {
         _ = signal(SIGPIPE, SIG_IGN)
@@ -87,13 +86,19 @@ import Testing
         var writes: [OutstandingWrite] = []
         var tally = Tally()
         var next: [RegionID: UInt64] = ["us": 1, "ap": 1]
-        for round in 0..<Self.rounds {
+        var hasMetAllFaults: Bool {
+            tally.killed >= Self.rounds / 2 && tally.again >= Self.rounds / 4 && tally.duplicates >= Self.rounds
+                && tally.killedWhileOpening > 0 && tally.answersLost > 0
+        }
+        // Some seeds need more rounds until every kind of fault has occurred.
+        for round in 0..<Self.rounds + 200 where round < Self.rounds || !hasMetAllFaults {
             let fresh = Self.writes(Int.random(in: 0...60, using: &random), round, &next, &random)
             writes += fresh
             try await controller.append(fresh, to: "eu")
-            try await Self.live(ledger, controller, mayKill: round < Self.rounds - 1, &tally, &random)
+            try await Self.live(ledger, controller, mayKill: true, &tally, &random)
             if round % 5 == 4 { try await Self.verify(ledger, writes, "seed \(seed), round \(round)", &tally) }
         }
+        try await Self.live(ledger, controller, mayKill: false, &tally, &random)
         try await Self.verify(ledger, writes, "seed \(seed)", &tally)
         #expect(tally.applied == writes.count)
         #expect(try await controller.pendingCount(for: "eu") == 0)
@@ -103,9 +108,7 @@ import Testing
                 + "batches: \(tally.deliveries), delivered again: \(tally.again), answers lost: \(tally.answersLost), "
                 + "writes that came again: \(tally.duplicates), applied once: \(tally.applied), seed \(seed)"
         )
-        #expect(tally.killed >= Self.rounds / 2)
-        #expect(tally.again >= Self.rounds / 4 && tally.duplicates >= Self.rounds)
-        #expect(tally.killedWhileOpening > 0 && tally.answersLost > 0)
+        #expect(hasMetAllFaults)
     }
 
     /// New writes of two origins, which sometimes skip sequences, and sometimes start a new incarnation.

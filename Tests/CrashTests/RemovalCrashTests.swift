@@ -79,14 +79,14 @@ import Testing
 
     @Test("after a power loss a removal has happened completely or not at all, and stays once it is reported")
     func power() async throws {
-        var (random, tally, outcomes) = (SplitMix64(seed: 1), PowerTally(), Set<[UInt64]>())
+        var (random, tally, outcomes) = (SplitMix64(seed: Rounds.seed(1)), PowerTally(), Set<[UInt64]>())
         let recorder = try Recorder()
         try fill(recorder.root + "/store")
         let before = try Disk(recorder.root)
         let trace = try recorder.record([
             "park", recorder.root + "/store", "--region", "eu", "--key-prefix", "k3", "--yes",
         ])
-        let points = Rounds.sample((1...trace.events.count).reversed(), step: 3)
+        let points = [1, trace.events.count] + Rounds.sample(2..<trace.events.count, step: 3)
         try await PowerSubcommandTests.eachCut(trace, before, recorder, &random, &tally, at: points) {
             (cut, images, _) in
             for image in images {

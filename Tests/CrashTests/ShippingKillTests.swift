@@ -8,8 +8,7 @@ import TestSupport
 import Testing
 
 @Suite("A sender and a receiver that are killed at random", .serialized, .throttled) struct ShippingKillTests {
-    private static let rounds =
-        ProcessInfo.processInfo.environment["HOLDFAST_SHIPPING_ROUNDS"].flatMap { Int($0) } ?? 12
+    private static let rounds = Rounds.count(12, variable: "HOLDFAST_SHIPPING_ROUNDS")
     private static let roundsPerStore = 25
     private static let batch = 16
 
@@ -24,7 +23,7 @@ import Testing
 
     @Test(
         "a sender and a receiver that are killed at random lose no write, apply none twice, and keep the order",
-        arguments: [20_261_124 as UInt64]
+        arguments: [Rounds.seed(20_261_124)]
     )
     func kills(seed: UInt64) async throws {
         var random = SplitMix64(seed: seed)

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 @Suite("A snapshot that replaces a replica's state", .serialized, .throttled) struct SnapshotInstallTests {
-    private static let seed = 20_261_201 as UInt64
+    private static let seed = Rounds.seed(20_261_201)
 
     /// A replica that has the first part of a log, a snapshot that has the second part too, and the rest of the log.
     private struct Site {
@@ -147,12 +147,16 @@ import Testing
         let before = try Disk(recorder.root)
         let trace = try recorder.record(Site.arguments(recorder.root), program: Tool.worker)
         var tally = PowerTally()
-        try await PowerSubcommandTests.eachCut(trace, before, recorder, &random, &tally) { (cut, images, tally) in
-            for (index, image) in images.enumerated() {
-                let place: Comment = "cut \(cut) of \(trace.events.count), image \(index), \(image.remainder)"
-                let isNew = try await site.judge(image.directory.path, place)
-                #expect(isNew || cut < trace.events.count, place)
-                tally.outcomes[isNew ? "new" : "old", default: 0] += 1
+        // The random cuts can all fall after the switch to the new state, so the first event gets a cut too.
+        for points in [nil, [1]] {
+            try await PowerSubcommandTests.eachCut(trace, before, recorder, &random, &tally, at: points) {
+                (cut, images, tally) in
+                for (index, image) in images.enumerated() {
+                    let place: Comment = "cut \(cut) of \(trace.events.count), image \(index), \(image.remainder)"
+                    let isNew = try await site.judge(image.directory.path, place)
+                    #expect(isNew || cut < trace.events.count, place)
+                    tally.outcomes[isNew ? "new" : "old", default: 0] += 1
+                }
             }
         }
         print(

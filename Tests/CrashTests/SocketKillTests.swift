@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 @Suite("SIGKILL of the service or of the tool during commands", .throttled) struct SocketKillTests {
-    private static let rounds = ProcessInfo.processInfo.environment["HOLDFAST_SOCKET_ROUNDS"].flatMap { Int($0) } ?? 8
+    private static let rounds = Rounds.count(8, variable: "HOLDFAST_SOCKET_ROUNDS")
     private static let lines = 60
 
     /// The keys of a queue, in order.
@@ -52,7 +52,7 @@ import Testing
     @Test("nothing that was acknowledged is lost or queued twice, and a lost answer is called unknown") func kills()
         throws
     {
-        var random = SplitMix64(seed: 40)
+        var random = SplitMix64(seed: Rounds.seed(40))
         var unknown = 0
         let store = try ToolStore()
         for round in 0..<Self.rounds {

@@ -5,11 +5,7 @@ import Testing
 
 /// LMDB has no checksum for the number and the positions of a page's rows, nor for the pages to which branches point.
 @Suite("Flipped bits in LMDB's own structures", .serialized, .throttled) struct StructureTests {
-    private static func count(_ variable: String, _ standard: Int) -> Int {
-        ProcessInfo.processInfo.environment[variable].flatMap { Int($0) } ?? standard
-    }
-
-    private static let seed = UInt64(count("HOLDFAST_STRUCTURE_SEED", 1))
+    private static let seed = Rounds.seed(1)
 
     @Test(
         "with a flipped bit in LMDB's structures, each read, opening and change is right or reports the damage",
@@ -24,7 +20,7 @@ import Testing
         let right = StructureJudge(try #require(whole.images.first?.lines))
         try #require(!whole.isSignalled && right.isWhole, "\(whole)")
         let bits = try StructureBits(store)
-        let places = bits.sample(Self.count("HOLDFAST_STRUCTURE_FLIPS", standard), seed: Self.seed)
+        let places = bits.sample(Rounds.count(standard, variable: "HOLDFAST_STRUCTURE_FLIPS"), seed: Self.seed)
         var (tally, bad) = (StructureTally(), 0)
         var left = places[...]
         while !left.isEmpty, bad < 20 {

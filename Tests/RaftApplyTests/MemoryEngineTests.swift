@@ -8,7 +8,7 @@ import Testing
 
     @Test(
         "a plug passes the conformance suite on an engine that loses, doubles and delays",
-        arguments: conformance.cases
+        arguments: Rounds.allInCI(conformance.cases)
     )
     func conforms(case: ConformanceCase) async throws { try await `case`.run() }
 

@@ -5,7 +5,7 @@ import Testing
 
 @Suite("Processes that apply one log", .throttled) struct ProcessTests {
     private static let environment = ProcessInfo.processInfo.environment
-    private static let commands = environment["HOLDFAST_LOG_COMMANDS"].flatMap(Int.init) ?? 4096
+    private static let commands = Rounds.count(4096, variable: "HOLDFAST_LOG_COMMANDS")
     /// The program that applies the log.
     ///
     /// A release build applies a long one in minutes.

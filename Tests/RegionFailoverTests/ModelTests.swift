@@ -6,11 +6,13 @@ import Testing
 ///
 /// 1,000 are enough to catch every mutant of `mutants.py`.
 private let sequences = UInt64(ProcessInfo.processInfo.environment["HOLDFAST_MODEL_SEQUENCES"] ?? "") ?? 1_000
+/// Each value of `HOLDFAST_SEED` selects other sequences.
+private let firstSeed = (UInt64(ProcessInfo.processInfo.environment["HOLDFAST_SEED"] ?? "") ?? 0) * sequences
 
 @Suite("Random sequences of commands") struct ModelTests {
     @Test("random sequences of commands obey the rules after every command", arguments: 0..<20 as Range<UInt64>)
     func sequencesObeyTheRules(part: UInt64) {
-        for seed in stride(from: part, to: sequences, by: 20) {
+        for seed in stride(from: firstSeed + part, to: firstSeed + sequences, by: 20) {
             do {
                 var run = try ModelRun(seed: seed)
                 for _ in 0..<200 { try run.step() }

@@ -40,10 +40,12 @@ package func until(
 /// Runs blocking code on a thread of its own: a service in this process needs the threads that run tasks.
 package func beside<Value: Sendable>(_ body: @escaping @Sendable () throws -> Value) async throws -> Value {
     // A thread does not inherit task-local values.
-    let isSmall = TestJournal.isSmall
+    let (isSmall, owner) = (TestJournal.isSmall, ProcessOwner.current)
     return try await withCheckedThrowingContinuation { waiting in
         Thread.detachNewThread {
-            waiting.resume(with: Result { try TestJournal.$isSmall.withValue(isSmall, operation: body) })
+            ProcessOwner.$current.withValue(owner) {
+                waiting.resume(with: Result { try TestJournal.$isSmall.withValue(isSmall, operation: body) })
+            }
         }
     }
 }

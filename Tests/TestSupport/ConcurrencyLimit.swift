@@ -47,10 +47,20 @@ public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
         performing function: @Sendable @concurrent () async throws -> Void
     ) async throws {
         if test.isSuite {
-            try await Self.suites.with(weight) { try await function() }
+            try await Self.suites.with(weight) { try await ProcessOwner().run { try await function() } }
         } else {
-            try await Self.cases.with(weight) { try await Timeout.enforce(for: test, on: function) }
+            try await Self.cases.with(weight) {
+                let start = ContinuousClock.now
+                defer { Self.record(start.duration(to: .now), of: test) }
+                try await Timeout.enforce(Timeout.duration(of: test), name: "\(test.id)", on: function)
+            }
         }
+    }
+
+    /// Records how long a test case ran, without its wait for a slot, for `Tools/test-report`.
+    private static func record(_ duration: Duration, of test: Test) {
+        guard let path = System.variable("HOLDFAST_TEST_DURATIONS") else { return }
+        try? File(appendingTo: path).write(Array("\(duration / .seconds(1)) \(test.id)\n".utf8))
     }
 }
 

@@ -35,12 +35,9 @@ package final class DatabaseConnection: Sendable {
 
     /// `place`: The path of a file of SQLite, or the settings of a connection to PostgreSQL, which begin with `host=`.
     package init(_ place: String) throws {
-        let environment = ProcessInfo.processInfo.environment
-        // Foundation's Process would inherit the descriptors of other tests, and they would wait for its end.
-        process = try ChildProcess(
+        process = try ProcessOwner.start(
             "/usr/bin/env",
             [Tool.python, "-c", Self.program, place],
-            environment: environment,
             standardInput: File(adopting: dup(input.fileHandleForReading.fileDescriptor), path: "input"),
             standardOutput: File(adopting: dup(output.fileHandleForWriting.fileDescriptor), path: "output")
         )

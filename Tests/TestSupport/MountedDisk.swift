@@ -34,7 +34,7 @@ public enum MountedDisk: String, Sendable, CaseIterable {
     /// Why this system does not allow the tests to mount the disk; nil if it does.
     ///
     /// A user who is root only in a new namespace can mount memory, but no loop device.
-    public var refusal: String? { self == .tmpfs ? Self.tmpfsRefusal : Self.ext4Refusal }
+    var refusal: String? { self == .tmpfs ? Self.tmpfsRefusal : Self.ext4Refusal }
 
     private static let tmpfsRefusal = tmpfs.attempt()
     private static let ext4Refusal = ext4.attempt()

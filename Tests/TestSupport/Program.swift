@@ -34,7 +34,7 @@ public final class Program {
         self.environment = environment
     }
 
-    /// Starts the process, which is killed when the last reference is released.
+    /// Starts the process, which is killed when the last reference is released, or by its `ProcessOwner`.
     ///
     /// - Throws: If the process cannot be started.
     public func run() throws {
@@ -52,14 +52,13 @@ public final class Program {
         }
         let place = currentDirectoryURL.map { ["/usr/bin/env", "-C", $0.path] } ?? []
         let words = place + [path] + arguments
-        child = try ChildProcess(
+        child = try ProcessOwner.start(
             words[0],
             Array(words[1...]),
             environment: environment,
             standardInput: streams[0],
             standardOutput: streams[1],
-            standardError: streams[2],
-            isGroup: false
+            standardError: streams[2]
         )
         for handle in given { try handle.close() }
     }
@@ -90,6 +89,9 @@ public final class Program {
     }
 
     private var ending: ChildProcess.Ending {
+        // No timeout covers code outside a test, such as the condition of a trait.
+        let limit = UInt64(Timeout.standard.duration / .nanoseconds(1))
+        if ProcessOwner.current == nil, (try? child?.wait(atMost: limit)) == nil { child?.kill() }
         guard let ending = try? child?.wait() else { fatalError("\(path) was not started, or not by this process") }
         return ending
     }

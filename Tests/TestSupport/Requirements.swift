@@ -11,6 +11,11 @@ extension Trait where Self == ConditionTrait {
     ///
     /// In an integration run, the test fails instead.
     public static var needsPython: Self { .enabled(if: isIntegrationRun || hasPython, "Needs python3.") }
+
+    /// Skips a test if this system does not allow it to mount the disk.
+    public static func needsMount(_ disk: MountedDisk) -> Self {
+        .enabled(if: disk.refusal == nil, "Needs to mount \(disk). \(disk.refusal ?? "")")
+    }
 }
 
 private let isIntegrationRun = System.variable("HOLDFAST_INTEGRATION") == "1"

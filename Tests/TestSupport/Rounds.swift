@@ -1,25 +1,57 @@
 private import Platform
 
 /// How much of a seeded or combinatorial test runs: a sample by default, and all of it with `HOLDFAST_THOROUGH=1`.
+///
+/// `HOLDFAST_SEED` selects the sample. CI derives it from the commit, so that all cases run over time. It also
+/// sets `CI=true`, which makes the samples larger.
 public enum Rounds {
     private static let isThorough = System.variable("HOLDFAST_THOROUGH") == "1"
+    private static let isCI = System.variable("CI") == "true"
+    private static let runSeed = setting("HOLDFAST_SEED") ?? 0
+
+    /// A number from the environment; nil if the variable is not set.
+    public static func setting(_ variable: String) -> Int? {
+        guard let text = System.variable(variable) else { return nil }
+        guard let number = UInt32(text) else { fatalError("\(variable) must be from 0 to \(UInt32.max): '\(text)'") }
+        return Int(number)
+    }
 
     /// A number of rounds, or the size of a workload.
     public static func count(_ quick: Int, thorough: Int) -> Int { isThorough ? thorough : quick }
 
-    /// The seeds from 0.
-    public static func seeds(_ quick: Int, thorough: Int) -> Range<UInt64> {
-        0..<UInt64(count(quick, thorough: thorough))
+    /// A number of rounds that a long run sets with an environment variable; see `Tests/long-runs.txt`.
+    public static func count(_ quick: Int, variable: String) -> Int { setting(variable) ?? quick }
+
+    /// A seed that varies with the seed of the run, for a test that must pass with any seed.
+    public static func seed(_ base: UInt64) -> UInt64 { base + UInt64(runSeed) }
+
+    /// `inCI` consecutive seeds below `thorough`, and half as many outside CI; all of them in a thorough run.
+    public static func seeds(_ inCI: Int, thorough: Int) -> [UInt64] {
+        (0..<count(isCI ? inCI : (inCI + 1) / 2, thorough: thorough)).map { UInt64((runSeed * inCI + $0) % thorough) }
     }
 
-    /// Every `step`th element from `offset` on; all elements in a thorough run.
+    /// Every `step`th element in CI, and half as many elsewhere; all elements in a thorough run.
+    ///
+    /// Calls with consecutive values of `offset` get different elements.
     public static func sample<Element>(_ all: some Sequence<Element>, step: Int, offset: Int = 0) -> [Element] {
-        all.enumerated().filter { isThorough || $0.offset % step == offset % step }.map(\.element)
+        every(isCI ? step : 2 * step, of: Array(all), offset: offset)
+    }
+
+    /// All cases of a slow table in CI and in a thorough run; a third of them elsewhere.
+    public static func allInCI<Element>(_ all: some Sequence<Element>) -> [Element] {
+        every(isCI ? 1 : 3, of: Array(all), offset: 0)
+    }
+
+    private static func every<Element>(_ step: Int, of all: [Element], offset: Int) -> [Element] {
+        guard !isThorough, !all.isEmpty else { return all }
+        return stride(from: (offset + runSeed) % min(step, all.count), to: all.count, by: step).map { all[$0] }
     }
 
     /// The fewest pairs that use every element of both lists; all combinations in a thorough run.
     public static func pairs<First, Second>(_ first: [First], _ second: [Second]) -> [(First, Second)] {
         guard !isThorough else { return first.flatMap { one in second.map { (one, $0) } } }
-        return (0..<max(first.count, second.count)).map { (first[$0 % first.count], second[$0 % second.count]) }
+        return (0..<max(first.count, second.count)).map { index in
+            (first[index % first.count], second[(index + runSeed) % second.count])
+        }
     }
 }

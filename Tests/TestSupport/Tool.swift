@@ -42,7 +42,7 @@ public enum Tool {
         return Program(program, arguments, inherited.merging(environment) { $1 })
     }
 
-    /// Runs a program until it ends.
+    /// Runs a program until it ends, or until the test times out.
     ///
     /// - Parameters:
     ///   - arguments: The arguments of the program.

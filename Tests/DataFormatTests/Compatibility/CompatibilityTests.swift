@@ -41,7 +41,10 @@ private enum Kept {
         }
     }
 
-    @Test("every read subcommand prints the same for an old store as when the store was made", arguments: Kept.stores)
+    @Test(
+        "every read subcommand prints the same for an old store as when the store was made",
+        arguments: Rounds.allInCI(Kept.stores)
+    )
     func reads(fixture: Fixture) throws {
         let kept = try fixture.fingerprint()
         try fixture.copy(to: path)
@@ -89,7 +92,10 @@ private enum Kept {
         #expect(try Data(contentsOf: URL(fileURLWithPath: path + "/data.mdb")) == data)
     }
 
-    @Test("this program can write to an old store, which passes its check afterwards", arguments: Kept.stores)
+    @Test(
+        "this program can write to an old store, which passes its check afterwards",
+        arguments: Rounds.allInCI(Kept.stores)
+    )
     func writes(fixture: Fixture) throws {
         // A store with a write-ahead log takes no plain appends.
         guard Kept.refused[fixture.name] == nil, Kept.readOnly[fixture.name] == nil, fixture.name != "wal" else {

@@ -6,15 +6,14 @@ import Testing
 
 /// The length of the tests: in CI the corpus and some new inputs, in a long run as many as the time allows.
 private enum Plan {
-    private static let environment = ProcessInfo.processInfo.environment
     /// The seconds of a long run, for all decoders together; 0 for the short run of CI.
-    private static let seconds = environment["HOLDFAST_FUZZ_SECONDS"].flatMap(Double.init) ?? 0
+    private static let seconds = Double(Rounds.count(0, variable: "HOLDFAST_FUZZ_SECONDS"))
     /// The seconds of a long run for one decoder.
     static func seconds(_ name: String) -> Double {
         let shares = targets.reduce(0) { $0 + $1.share }
         return seconds * (targets.first { $0.name == name }?.share ?? 0) / shares
     }
-    static let seed = environment["HOLDFAST_FUZZ_SEED"].flatMap(UInt64.init) ?? 1
+    static let seed = Rounds.seed(1)
     static let targets =
         FormatTargets.all + TextTargets.all + StoreTargets.all + LedgerTargets.all + LogTargets.all + WALTargets.all
     /// The number of new inputs; decoders that create files are slower, and get fewer.

@@ -12,20 +12,20 @@ import Testing
     .integration(needs: "etcd and Python")
 )
 struct APITests {
-    @Test(
-        "the tests in Python pass",
-        arguments: [
-            "test_released", "test_api", "test_local_node", "test_tool_by_url", "test_openapi", "test_replica_disks",
-            "test_restore", "test_delivery",
-        ]
-    )
+    private static func modules() throws -> [String] {
+        try FileManager.default.contentsOfDirectory(atPath: Tool.source("Tests/API").path).sorted()
+            .compactMap { $0.wholeMatch(of: /(test_\w+)\.py/).map { String($0.1) } }
+    }
+
+    @Test("the tests in Python pass", arguments: try modules())
     func python(module: String) async throws {
         let outcome = try await Tool.runBeside(
-            [Tool.python, "-B", "-m", "unittest", module],
+            [Tool.python, "-B", "-m", "unittest", "--verbose", module],
             program: "/usr/bin/env",
             environment: ["HOLDFAST_PROGRAMS": Tool.path(""), "PYTHONPATH": Tool.source("Tests/API").path]
         )
         #expect(outcome.status == 0, "\(outcome.errorOutput)")
+        for line in outcome.errorOutput.split(separator: "\n") where line.contains(" ... skipped ") { print(line) }
     }
 }
 #endif

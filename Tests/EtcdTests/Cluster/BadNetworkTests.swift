@@ -14,11 +14,10 @@ private struct MeasuredNode {
     init(_ name: String, in directory: TemporaryDirectory, _ endpoints: [String]) throws {
         port = try LoopbackPort.free()
         let output = try File(appendingTo: directory.appending("\(name).log"))
-        process = try ChildProcess(
+        process = try ProcessOwner.start(
             Tool.path("holdfast-node"),
             [directory.appending(name), "--name", name, "--listen", "127.0.0.1:\(port)"]
                 + ["--etcd", endpoints.joined(separator: ","), "--snapshot-every", "1000000"],
-            environment: ProcessInfo.processInfo.environment,
             standardOutput: output,
             standardError: output
         )
@@ -32,8 +31,8 @@ private struct MeasuredNode {
 }
 
 @Suite("Replicas behind a bad network", .serialized, .exclusive, .integration(needs: "etcd")) struct BadNetworkTests {
-    private static let seconds = setting("HOLDFAST_NETWORK_SECONDS", 10)
-    private static let seed = setting("HOLDFAST_NETWORK_SEED", 1)
+    private static let seconds = Rounds.count(10, variable: "HOLDFAST_NETWORK_SECONDS")
+    private static let seed = Rounds.seed(1)
     /// The commands for a relay, with those that end the fault.
     private static let faults = [
         (["cut"], []), (["stall"], ["flow"]), (["delay 0.2"], ["delay 0"]), (["down"], ["up"]), (["refuse"], ["up"]),

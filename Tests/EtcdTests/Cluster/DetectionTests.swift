@@ -6,16 +6,16 @@ import Testing
 
 @Suite("Automatic failover, on a real etcd", .serialized, .exclusive, .integration(needs: "etcd")) struct DetectionTests
 {
-    private static let firstSeed = setting("HOLDFAST_NEMESIS_SEED", 1)
+    private static let firstSeed = Rounds.seed(1)
     /// The number of rounds of each kind; 0 for a few short ones.
-    private static let rounds = setting("HOLDFAST_DETECTION_ROUNDS", 0)
-    private static let limit = Int(setting("HOLDFAST_DETECTION_LIMIT", rounds > 0 ? 15_000 : 4000))
+    private static let rounds = Rounds.count(0, variable: "HOLDFAST_DETECTION_ROUNDS")
+    private static let limit = Rounds.count(rounds > 0 ? 15_000 : 4000, variable: "HOLDFAST_DETECTION_LIMIT")
     /// Rounds mostly wait, so two cores are enough for many clusters.
-    private static let clusters = Int(setting("HOLDFAST_DETECTION_CLUSTERS", rounds > 0 ? 8 : 3))
+    private static let clusters = Rounds.count(rounds > 0 ? 8 : 3, variable: "HOLDFAST_DETECTION_CLUSTERS")
 
     private static func count(_ kind: DetectionRounds.Kind) -> Int {
         // One silence for each of the four routes of heartbeats.
-        rounds > 0 ? Int(rounds) : kind == .silence ? 4 : 2
+        rounds > 0 ? rounds : kind == .silence ? 4 : 2
     }
 
     @Test("automatic failover replaces a silent primary in time, and no region when etcd or a member pauses")

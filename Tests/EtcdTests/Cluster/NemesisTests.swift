@@ -7,16 +7,11 @@ import RegionFailover
 import ReplayFormat
 import Testing
 
-/// A number from the environment.
-func setting(_ name: String, _ usual: UInt64) -> UInt64 {
-    ProcessInfo.processInfo.environment[name].flatMap(UInt64.init) ?? usual
-}
-
 @Suite("Replicas as processes, on a real etcd", .serialized, .exclusive, .integration(needs: "etcd"))
 struct NemesisTests {
-    private static let firstSeed = setting("HOLDFAST_NEMESIS_SEED", 1)
-    private static let seeds = Array(firstSeed..<(firstSeed + setting("HOLDFAST_NEMESIS_ROUNDS", 1)))
-    private static let seconds = setting("HOLDFAST_NEMESIS_SECONDS", 15)
+    private static let rounds = Rounds.count(1, variable: "HOLDFAST_NEMESIS_ROUNDS")
+    private static let seeds = (1...UInt64(rounds)).map(Rounds.seed)
+    private static let seconds = Rounds.count(15, variable: "HOLDFAST_NEMESIS_SECONDS")
     private static let clients = 4
     /// The number of concurrent calls of each client.
     private static let callers = 3
@@ -37,7 +32,7 @@ struct NemesisTests {
         )
         let history = History()
         let ending = Ending()
-        let end = System.monotonicNanoseconds + Self.seconds * 1_000_000_000
+        let end = System.monotonicNanoseconds + UInt64(Self.seconds) * 1_000_000_000
         var nemesis = Nemesis(cluster, seed: seed)
         try await withThrowingTaskGroup { group in
             for number in 0..<Self.clients {

@@ -43,13 +43,11 @@ final class Node: Sendable {
         let words = [
             path, "--name", name, "--etcd", endpoints.joined(separator: ","), "--listen", "\(host):\(port)",
         ]
-        let child = try ChildProcess(
+        let child = try ProcessOwner.start(
             Tool.path("holdfast-node"),
             words + arguments,
-            environment: ProcessInfo.processInfo.environment,
             standardOutput: output,
-            standardError: output,
-            isGroup: false
+            standardError: output
         )
         process.withLock { $0 = child }
     }

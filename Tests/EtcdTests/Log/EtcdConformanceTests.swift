@@ -10,6 +10,8 @@ import TestSupport
 import Testing
 
 /// One cluster for all cases of a suite, which ends with the suite; each case has a prefix, and so a log, of its own.
+///
+/// This trait must follow `.exclusive`, which provides the suite's `ProcessOwner`.
 private struct OneCluster: SuiteTrait, TestScoping {
     @TaskLocal private static var cluster: EtcdCluster?
     private static let number = Lock(0)
@@ -32,7 +34,7 @@ private struct OneCluster: SuiteTrait, TestScoping {
     }
 }
 
-@Suite("The log on etcd", .serialized, OneCluster(), .exclusive, .integration(needs: "etcd"))
+@Suite("The log on etcd", .serialized, .exclusive, OneCluster(), .integration(needs: "etcd"))
 struct EtcdConformanceTests {
     static let conformance = ReplicatedLogConformance { try OneCluster.freshLog() }
 

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 @Suite("Many changes of the lead", .timeout(minutes: 60), .throttled) struct HandoverTests {
-    private static let changes = ProcessInfo.processInfo.environment["HOLDFAST_HANDOVERS"].flatMap { Int($0) } ?? 40
+    private static let changes = Rounds.count(40, variable: "HOLDFAST_HANDOVERS")
     private static let regions: [RegionID] = ["us", "eu", "ap"]
 
     /// The clock of a region: a fifth slow, with a wall clock that is hours off.
@@ -37,7 +37,7 @@ import Testing
         }
     }
 
-    @Test("no two regions are inside a write at once", arguments: 1...4 as ClosedRange<UInt64>)
+    @Test("no two regions are inside a write at once", arguments: Rounds.allInCI(1...4 as ClosedRange<UInt64>))
     func exclusive(seed: UInt64) async throws {
         let deployment = try await Deployment(Self.regions, suspectAfterMilliseconds: 3_600_000, options: .small)
         let (controller, time) = (deployment.controller, deployment.time)

@@ -21,7 +21,10 @@ import Testing
         return try #require(Int(line.dropFirst("read_bytes: ".count)))
     }
 
-    @Test("a task's thread never waits for the disk, and reads most batches itself", .enabled(if: isOnDisk))
+    @Test(
+        "a task's thread never waits for the disk, and reads most batches itself",
+        .enabled(if: isOnDisk, "Needs a TMPDIR on a disk.")
+    )
     func coldFile() async throws {
         let deployment = try await Deployment()
         let region: RegionID = "eu-west-1"

@@ -37,7 +37,10 @@ import Testing
         return .transaction(TransactionRows(lmdb: try environment.beginRead(), databases: [table: database]))
     }
 
-    @Test("rows in memory and rows in the data file are read as one table", arguments: 1...40 as ClosedRange<UInt64>)
+    @Test(
+        "rows in memory and rows in the data file are read as one table",
+        arguments: Rounds.allInCI(1...40 as ClosedRange<UInt64>)
+    )
     func merged(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         let directory = try TemporaryDirectory()

@@ -23,7 +23,7 @@ import Testing
 
     @Test(
         "R9: a store that lacks entries waits for all regions, and continues from the newest database",
-        arguments: Loss.allCases
+        arguments: Rounds.allInCI(Loss.allCases)
     )
     func lostStore(loss: Loss) async throws {
         try await WALDeployment.run { d in

@@ -46,9 +46,11 @@ public struct EtcdCertificates: Sendable {
     }
 
     private func openssl(_ arguments: [String]) throws {
-        let outcome = try Command.runBlocking("/usr/bin/openssl", arguments, directory: directory)
+        let outcome = try Tool.run(["-C", directory, "/usr/bin/openssl"] + arguments, program: "/usr/bin/env")
         guard outcome.status == 0 else {
-            throw EtcdCluster.Failure(description: "openssl \(arguments.joined(separator: " ")): \(outcome.output)")
+            throw EtcdCluster.Failure(
+                description: "openssl \(arguments.joined(separator: " ")): \(outcome.errorOutput)"
+            )
         }
     }
 }

@@ -67,13 +67,12 @@ final class EtcdMember: Sendable {
     func start(_ more: [String]) throws {
         let output = try File(appendingTo: log)
         let environment = ProcessInfo.processInfo.environment.filter { !$0.key.hasPrefix("ETCD") }
-        let child = try ChildProcess(
+        let child = try ProcessOwner.start(
             program,
             arguments + more,
             environment: environment,
             standardOutput: output,
-            standardError: output,
-            isGroup: false
+            standardError: output
         )
         process.withLock { $0 = child }
     }

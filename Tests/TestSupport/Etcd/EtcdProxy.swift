@@ -44,13 +44,7 @@ public final class EtcdProxy: Sendable {
         }
         try Data(configuration.utf8).write(to: URL(fileURLWithPath: file))
         let output = try File(appendingTo: directory.appending("log"))
-        process = try ChildProcess(
-            program,
-            arguments,
-            environment: ProcessInfo.processInfo.environment,
-            standardOutput: output,
-            standardError: output
-        )
+        process = try ProcessOwner.start(program, arguments, standardOutput: output, standardError: output)
         self.endpoint = endpoint
         self.directory = directory
     }
@@ -58,6 +52,7 @@ public final class EtcdProxy: Sendable {
     private static func nginx(_ endpoint: String, _ members: [String]) -> String {
         """
         daemon off;
+        master_process off;
         pid nginx.pid;
         error_log stderr;
         events {}

@@ -9,14 +9,17 @@ import TestSupport
 ///
 /// The store must be closed, opened and emptied on the full disk.
 enum FullJournalTask {
-    private static let batches: UInt64 = 40
+    private static let batches: UInt64 = 30
     private static let batchEntries: UInt64 = 32
     private static let valueBytes = 2_000
 
     static func run(_ arguments: [String]) async throws {
         guard arguments.count == 2 else { return usage() }
         let (store, filler) = (arguments[0], try Filler(arguments[1]))
-        let options = StoreOptions(compressionLevel: 0, acknowledgeReserveBytes: 64 << 10, logger: .silent)
+        var options = StoreOptions(compressionLevel: 0, acknowledgeReserveBytes: 64 << 10, logger: .silent)
+        // All batches fit into one journal file, so no checkpoint runs before the disk is full. They are larger than
+        // the 1 MiB by which the data file is preallocated in any case.
+        options.journalFileBytes = 2 << 20
         let region: RegionID = "eu"
         var controller = try await RegionFailoverController.create(
             at: store,
