@@ -1,0 +1,50 @@
+name: CI
+
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: swift:6.3-bookworm
+      # Tests mount tmpfs, FUSE and ext4 on a loop device. Their stores need a volume, because they warn of overlayfs.
+      options: --privileged --init --shm-size 4g --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
+      # The checkout belongs to the runner's user, and the container runs as root.
+      - run: git config --global --add safe.directory '*'
+      - run: .ci/run
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    name: ${{ matrix.command }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      image: swift:6.3-bookworm
+      options: --privileged --init --shm-size 4g --volume /tmp
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - Tools/test --all
+          - Tools/test --long
+          - Tools/test --sanitizers
+          # This also builds the tests without the trait Etcd, which .ci/run does not.
+          - Tools/test && HOLDFAST_SEED=0 Tests/mutants.py && HOLDFAST_SEED=0 Tests/RegionFailoverTests/mutants.py
+    env:
+      HOLDFAST_SEED: ${{ github.run_number }}
+    steps:
+      - uses: actions/checkout@v5
+      - run: git config --global --add safe.directory '*'
+      - run: ${{ matrix.command }}
