@@ -6,8 +6,7 @@
 Clones the committed state of the repository, gives each fault below a switch, and builds the clone once. It then runs
 the suites that should find a fault, with one switch set at a time. The script needs the programs that Tools/test
 installs; --etcd adds the faults that only etcd or PostgreSQL shows, and needs those of 'Tools/test --integration'. Exit
-status: 0 if only the known survivors survive, 1 if another one does, 2 if the list does not fit the source or a suite
-fails anyway.
+status: 0 if every mutant is caught, 1 if one survives, 2 if the list does not fit the source or a suite fails anyway.
 """
 
 import argparse
@@ -36,8 +35,6 @@ LONG_RUNS = {
     "a checkpoint beside transactions frees the records after it": {"HOLDFAST_POWER_IMAGES": "600"},
     "a checkpoint beside transactions frees its records before it has ended": {"HOLDFAST_POWER_IMAGES": "600"},
 }
-# Faults that no test finds. They are reported, but do not change the exit status.
-KNOWN_SURVIVORS = {"the data file has no space for the changes in the journal"}
 SWITCH = """
 private import Glibc
 
@@ -922,7 +919,7 @@ def run(clone: pathlib.Path, only: str, etcd: bool) -> int:
         else:
             survivors.add(name)
     print(f"{len(chosen) - len(survivors)} of {len(chosen)} mutants are caught.")
-    return 1 if survivors - KNOWN_SURVIVORS else 0
+    return 1 if survivors else 0
 
 
 def main() -> int:

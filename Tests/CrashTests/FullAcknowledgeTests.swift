@@ -51,6 +51,6 @@ import Testing
         let place = directory.appending("disk")
         let arguments = ["journal", place + "/store", place + "/filler"]
         let outcome = try MountedDisk.tmpfs.run(in: directory.path, Tool.worker, arguments)
-        #expect(outcome.lines == ["delivered through 980"], "\(outcome.errorOutput)")
+        #expect(outcome.lines == ["delivered through 852"], "\(outcome.errorOutput)")
     }
 }

@@ -9,7 +9,7 @@ import TestSupport
 ///
 /// The store must be closed, opened and emptied on the full disk.
 enum FullJournalTask {
-    private static let batches: UInt64 = 30
+    private static let batches: UInt64 = 26
     private static let batchEntries: UInt64 = 32
     private static let valueBytes = 2_000
 
