@@ -71,9 +71,17 @@ package final class ProcessOwner: Sendable {
     private func descendants() -> Set<pid_t> {
         let mark = Data("\(Self.variable)=\(id)".utf8)
         let all = ((try? FileSystem.names(in: "/proc")) ?? []).compactMap { pid_t($0) }
-        return Set(all).filter { process in
-            let environment = (try? File("/proc/\(process)/environ", O_RDONLY).read(atMost: 256 << 10)) ?? []
-            return Data(environment).range(of: mark) != nil
+        return Set(all).filter { Data(Self.environment(of: $0)).range(of: mark) != nil }
+    }
+
+    private static func environment(of process: pid_t) -> [UInt8] {
+        func read(_ name: String) -> [UInt8] {
+            (try? File("/proc/\(process)/\(name)", O_RDONLY).read(atMost: 256 << 10)) ?? []
         }
+        let environment = read("environ")
+        guard environment.isEmpty else { return environment }
+        // Both files are empty during execve, so wait for it to finish. Zombies and kernel threads have no executable.
+        while FileManager.default.fileExists(atPath: "/proc/\(process)/exe"), read("cmdline").isEmpty { sched_yield() }
+        return read("environ")
     }
 }
