@@ -150,6 +150,7 @@ private struct KillTally {
                 + "not happened \(tally.calls.old), that had \(tally.calls.new), seed \(seed)"
         )
         #expect(tally.killed > tally.notReached)
+        if seed == Length.coveringSeed { #expect(tally.killed > tally.notReached * 4 && tally.calls.old > 0) }
         #expect(Set(tally.perPoint.keys) == Set(visits.keys), "each point that the work visits is one of a kill")
     }
 
@@ -200,6 +201,7 @@ private struct KillTally {
                 + "\(tally.notReached), had not happened \(calls.old), had \(calls.new), seed \(seed)"
         )
         #expect(tally.killed > tally.notReached && Set(points.map { visits[$0] != nil }) == [true])
+        if seed == Length.coveringSeed { #expect(tally.killed > tally.notReached * 4) }
         #expect(calls.old > 0 && calls.new > 0)
     }
 
