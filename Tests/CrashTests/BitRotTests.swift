@@ -12,6 +12,8 @@ import Testing
     private static let seed = Rounds.seed(20_261_151)
     /// The number of images of one store; tests that damage whole pages make one for each page instead.
     private static let imagesOfStore = 100
+    private static let flipImages = Rounds.count(4, variable: "HOLDFAST_ROT_FLIPS")
+    private static let pageImages = Rounds.count(2, variable: "HOLDFAST_ROT_PAGES")
 
     /// Makes stores, damages them in `count` ways, and records damage that is reported wrongly or not at all.
     private func run(
@@ -51,7 +53,7 @@ import Testing
 
     @Test("with one flipped bit, every subcommand, a recovery and a service give the right result or an error")
     func flips() throws {
-        try run("bit rot, flips", Rounds.count(4, variable: "HOLDFAST_ROT_FLIPS")) { subject, _, random in
+        try run("bit rot, flips", Self.flipImages) { subject, _, random in
             Self.flip(RotSubject.dataFile, of: subject, &random)
         }
     }
@@ -60,8 +62,7 @@ import Testing
         "with one flipped bit in the files of a crashed store, subcommands, recoveries and services are right or report it"
     )
     func crashedFlips() throws {
-        let count = Rounds.count(4, variable: "HOLDFAST_ROT_FLIPS")
-        try run("bit rot, crashed", count, isCrashed: true) { subject, _, random in
+        try run("bit rot, crashed", Self.flipImages, isCrashed: true) { subject, _, random in
             try Self.flip(
                 #require(subject.writtenPages.keys.sorted().randomElement(using: &random)),
                 of: subject,
@@ -146,9 +147,9 @@ import Testing
 
     @Test("with the data file cut off at a page, every subcommand gives the right result or an error")
     func truncations() throws {
-        try run("truncations", Rounds.count(2, variable: "HOLDFAST_ROT_PAGES")) { subject, index, random in
+        try run("truncations", Self.pageImages) { subject, index, random in
             let pages = subject.bytes.count / 4096
-            let isAll = Rounds.count(2, variable: "HOLDFAST_ROT_PAGES") >= pages
+            let isAll = Self.pageImages >= pages
             guard !isAll || index < pages else { return nil }
             let kept = isAll ? index : Int.random(in: 0..<pages, using: &random)
             return (RotSubject.dataFile, "\(kept) of \(pages) pages kept", Data(subject.bytes.prefix(kept * 4096)))
@@ -156,9 +157,9 @@ import Testing
     }
 
     @Test("with a page of zeros, every subcommand gives the right result or an error") func zeros() throws {
-        try run("zeroed pages", Rounds.count(2, variable: "HOLDFAST_ROT_PAGES")) { subject, index, random in
+        try run("zeroed pages", Self.pageImages) { subject, index, random in
             let pages = subject.bytes.count / 4096
-            let isAll = Rounds.count(2, variable: "HOLDFAST_ROT_PAGES") > pages
+            let isAll = Self.pageImages > pages
             guard !isAll || index <= pages else { return nil }
             // Index 0 erases both meta pages.
             let page = index == 0 ? 0 : isAll ? index - 1 : Int.random(in: 0..<pages, using: &random)

@@ -45,11 +45,11 @@ import Testing
         )
     }
 
-    static func rebuilt(_ trace: Trace, _ before: Disk) throws -> DiskImage {
+    static func rebuilt(_ trace: Trace, _ before: Disk, unsynced: Remainder = .all) throws -> DiskImage {
         var disk = before
         for event in trace.events { try disk.happen(event) }
         var random = SplitMix64(seed: 0)
-        return disk.image(.all, &random)
+        return disk.image(unsynced, &random)
     }
 
     /// Cuts the power at random points of one trace, and returns the errors of the first bad image.

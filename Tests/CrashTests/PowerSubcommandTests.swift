@@ -140,10 +140,8 @@ enum PowerSubcommand: String, CaseIterable, CustomTestStringConvertible {
         let trace = try recorder.record(PowerSubcommand.compact.arguments(recorder.root, ""))
         let new = try Data(contentsOf: file)
         try #require(new != old)
-        var random = SplitMix64(seed: 1)
-        var disk = before
-        for event in trace.events { try disk.happen(event) }
-        #expect(Data(try #require(disk.image(.none, &random).files["/store/data.mdb"])) == new)
+        let image = try PowerLossTests.rebuilt(trace, before, unsynced: .none)
+        #expect(Data(try #require(image.files["/store/data.mdb"])) == new)
     }
 
     @Test("after a power loss a new replica opens, and reaches the same state by the same log")

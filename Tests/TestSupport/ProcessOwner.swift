@@ -8,7 +8,7 @@ package import Platform
 /// children survive the script. Process groups would miss daemons, and would not get Ctrl-C from the terminal. So each
 /// process gets an environment variable with its owner's ID, which its descendants inherit.
 package final class ProcessOwner: Sendable {
-    /// The reference is weak, so that a process is still killed as soon as its test releases it.
+    /// The reference is weak, so that `ChildProcess.deinit` kills the process when the test drops its last reference.
     private struct Child { weak var process: ChildProcess? }
 
     /// The owner of the running test case or suite; nil outside of them.
@@ -21,7 +21,7 @@ package final class ProcessOwner: Sendable {
 
     package init() {}
 
-    /// Starts a process for the current owner.
+    /// Starts a process that is killed when the running test case or suite ends.
     ///
     /// - Throws: If the process cannot be started, or if its test has already ended or timed out.
     package static func start(

@@ -19,7 +19,7 @@ public enum Rounds {
     /// A number of rounds, or the size of a workload.
     public static func count(_ quick: Int, thorough: Int) -> Int { isThorough ? thorough : quick }
 
-    /// A number of rounds that a long run sets with an environment variable; see `Tests/long-runs.txt`.
+    /// The value of an environment variable from `Tests/long-runs.txt`, or `quick` if it is not set.
     public static func count(_ quick: Int, variable: String) -> Int { setting(variable) ?? quick }
 
     /// A seed that varies with the seed of the run, for a test that must pass with any seed.
@@ -32,7 +32,7 @@ public enum Rounds {
 
     /// Every `step`th element in CI, and half as many elsewhere; all elements in a thorough run.
     ///
-    /// Calls with consecutive values of `offset` get different elements.
+    /// `offset` shifts the first element, so that several callers can cover different parts of one list.
     public static func sample<Element>(_ all: some Sequence<Element>, step: Int, offset: Int = 0) -> [Element] {
         every(isCI ? step : 2 * step, of: Array(all), offset: offset)
     }

@@ -6,13 +6,6 @@ import ReplayStore
 
 /// A store that a service has open.
 enum ServedStore {
-    /// A clock that stands still, so that equal work leaves equal times.
-    private struct StoppedClock: TimeSource {
-        let wallMilliseconds: Int64 = 1_766_000_000_000
-        let elapsedMilliseconds: Int64 = 0
-        let bootIdentity: String? = "stopped"
-    }
-
     private static let settings = ReplaySettings(attemptsMax: 1, exhaustion: .park)
 
     /// Creates a store, works with it, prints a line, and closes the store when the standard input ends.

@@ -9,7 +9,7 @@ enum StructureStore {
     static let watched: [RegionID] = ["eu", "region-09-whose-name-is-long"]
     /// The positions that are read by key.
     static let positions: [UInt64] = [1, 2, 5, 9, 40, 41, 77, 120, 201, 333, 1001, 2501, 4999, 7777]
-    private static let time = FrozenTime()
+    private static let time = StoppedClock(wallMilliseconds: 1_000_000)
     private static let options = StoreOptions(acknowledgeReserveBytes: 64 << 10)
 
     static func make(_ path: String, isLong: Bool) async throws {
@@ -176,13 +176,4 @@ enum StructureStore {
             return "\(try await controller.statistics().count)"
         }
     }
-}
-
-/// A clock that is the same in every process, because the test compares the superblocks that two processes write.
-///
-/// `ManualTime` has a random boot identity, which the superblock records.
-private struct FrozenTime: TimeSource {
-    let wallMilliseconds: Int64 = 1_000_000
-    let elapsedMilliseconds: Int64 = 0
-    let bootIdentity: String? = "frozen"
 }
