@@ -105,6 +105,7 @@ struct RotSubject {
             let changing = [#""check":"free space""#, #""check":"data file","verdict":"ok""#]
             outcome.output = outcome.lines.filter { line in !changing.contains { line.contains($0) } }
                 .map { $0.replacing(image, with: "") }.joined(separator: "\n")
+            outcome.output.replace(/aged [^,]+/, with: "")
         default: break
         }
         return outcome
