@@ -3,8 +3,8 @@ import TextFormats
 
 /// Reads the blocks of one queue in short transactions, so that none stays open while entries are printed.
 ///
-/// A concurrent writer can merge adjacent blocks between two transactions. The scans therefore track positions rather
-/// than blocks, and leave out the entries of a merged block that they have already returned.
+/// A concurrent writer can merge or split blocks between two transactions. The scans therefore track positions rather
+/// than blocks, and return each position once.
 final class QueueReader {
     /// One result of a scan: the entries of a block, a block that cannot be read, or positions without a block.
     enum Block {
@@ -60,28 +60,30 @@ final class QueueReader {
     func failureBeyond(_ store: String) -> Failure? { beyond.map { .beyond(region, end: end, block: $0, store) } }
 
     /// Calls `body` with the blocks and the gaps of `range` in ascending order, until `body` returns false.
-    ///
-    /// A block may also contain entries outside `range`.
     func forward(_ range: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws {
         var key = Self.earliestKey(of: range.lowerBound)
         // The next expected position; nil after a damaged block, because its end is unknown.
         var next: UInt64? = range.lowerBound
+        // The positions below this one are not wanted, or were read already.
+        var visited = range.lowerBound
         while key <= range.upperBound {
             var found = try readBlocks(from: key, through: range.upperBound).blocks
-            // Positions below this one were read already; a merged block can contain them again.
-            var visited: UInt64 = 0
             if let next, key > range.lowerBound, found.first.map({ $0.position > next }) ?? true,
                 let merged = try block(with: next)
             {
                 found.insert(merged, at: 0)
-                visited = next
             }
             guard let last = found.last else { break }
             for (position, stored) in found {
                 if let next, position > next, try !body(.gap(next...(position - 1))) { return }
-                let block = read(position, stored, from: visited)
+                if case .success(let block) = stored, block.header.lastPosition < visited {
+                    next = visited
+                    continue
+                }
+                let block = read(position, stored, from: visited, before: range.upperBound + 1)
                 if case .entries(let entries) = block {
                     next = max(next ?? position, entries.isEmpty ? position : entries.lastPosition + 1)
+                    visited = max(visited, next ?? 0)
                 } else {
                     next = nil
                 }
@@ -108,7 +110,7 @@ final class QueueReader {
                     let block = read(position, stored, before: visited)
                     if case .entries(let entries) = block {
                         let behind = max(range.lowerBound, (entries.isEmpty ? position : entries.lastPosition) + 1)
-                        if behind < visited, try !body(.gap(behind...(visited - 1))) { return }
+                        if behind < visited, try !backward(overGap: behind...(visited - 1), body) { return }
                     }
                     // Record only where the block starts, because the last position of a damaged block is unknown.
                     visited = min(visited, max(range.lowerBound, position))
@@ -120,7 +122,21 @@ final class QueueReader {
             // If this window of positions had no block, double the next one, because a gap can be very long.
             if positions.isEmpty { width = width.multipliedReportingOverflow(by: 2).overflow ? width : width * 2 }
         }
-        if visited > range.lowerBound { _ = try body(.gap(range.lowerBound...(visited - 1))) }
+        if visited > range.lowerBound { _ = try backward(overGap: range.lowerBound...(visited - 1), body) }
+    }
+
+    /// Handles the positions for which a backward scan has found no block, and returns the last result of `body`.
+    ///
+    /// A removal may have split a block since the scan listed the keys, so unexplained positions are read again.
+    private func backward(overGap gap: ClosedRange<UInt64>, _ body: (Block) throws -> Bool) throws -> Bool {
+        guard try !gaps(at: gap).missing(in: gap).isEmpty else { return try body(.gap(gap)) }
+        var (blocks, hasEntries) = ([Block](), false)
+        try forward(gap) { block in
+            if case .entries = block { hasEntries = true }
+            blocks.append(block)
+            return true
+        }
+        return try hasEntries ? blocks.reversed().allSatisfy(body) : body(.gap(gap))
     }
 
     /// Removes positions from the end of `positions`, and reads their blocks.
