@@ -34,12 +34,19 @@ final class ReplicaHolder: Sendable {
 
     /// Reloads the in-memory state from the store after an aborted transaction; false if the store cannot be read.
     func reload(from store: ReplayStore) async -> Bool {
-        let reloaded: Void? = try? await store.transact { (transaction) throws(HoldfastError) in
-            transaction.core.failover = nil
-            let state = try ReplicaState(transaction)
-            self.working.withLock { $0 = state }
+        while true {
+            do throws(HoldfastError) {
+                try await store.transact { (transaction) throws(HoldfastError) in
+                    transaction.core.failover = nil
+                    let state = try ReplicaState(transaction)
+                    self.working.withLock { $0 = state }
+                }
+                return true
+            } catch {
+                // This call writes nothing, so it fails on a full disk only if it shares a commit with a sync.
+                guard error.isDiskFull else { return false }
+            }
         }
-        return reloaded != nil
     }
 
     func execute(_ items: [Item], _ transaction: inout StoreTransaction) throws(HoldfastError) -> [AppliedEntry] {
