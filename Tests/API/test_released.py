@@ -136,6 +136,7 @@ def parsed(text: str) -> list[Any]:
     """The lines of a text as JSON where they are that, without the parts that differ between runs."""
     text = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UUID", text)
     text = re.sub(r"(?<=127\.0\.0\.1:)\d+|(?<=applied )\d+|(?<=holdfast-api-)\w+|\d{8}T\d{6}Z?", "N", text)
+    text = re.sub(r" --if-plan [0-9a-f]{12}", "", text)
     lines = []
     for line in text.splitlines():
         word, members = re.fullmatch(r"((?:ok|error) )?(.*)", line).groups()

@@ -76,7 +76,7 @@ import Testing
         #expect(try store.run("dlq retry", "--region", "eu", "--position", "7", "--position", "8").status == 66)
         #expect(try positions(store) == [7, 21])
         let outcome = try store.run("dlq retry", "--region", "eu", "--position", "7")
-        #expect(outcome.output == #"{"region":"eu","retried":1,"dead":1}"# + "\n")
+        #expect(outcome.output.hasPrefix(#"{"region":"eu","retried":1,"dead":1,"orderWarning":"#))
         #expect(try store.run("dlq retry", "--region", "eu", "--key", "k21").status == 0)
         #expect(try positions(store) == [])
         #expect(try receiver.run("cat > received", "--once").status == 0)
@@ -118,7 +118,10 @@ import Testing
         let members = try #require(try object(plan.output)?["plan"] as? [String: Any])
         #expect(members["letters"] as? Int == 4)
         #expect(plan.output.contains(#""positions":[{"first":7,"last":9},{"first":21,"last":21}]"#))
-        #expect(members["next"] as? String == "holdfast dlq drop \(store.path) --region eu --to 21 --yes")
+        #expect(
+            (members["next"] as? String)?.withoutPlanDigest
+                == "holdfast dlq drop \(store.path) --region eu --to 21 --yes"
+        )
         #expect(try store.run("dlq drop", "--region", "eu", "--all", "--format", "table").output.contains("7-9, 21"))
         #expect(try positions(store) == [7, 8, 9, 21])
         let some = try store.run("dlq drop", "--region", "eu", "--position", "8", "--position", "21", "--yes")

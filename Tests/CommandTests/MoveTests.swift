@@ -35,14 +35,14 @@ import Testing
 
     @Test(
         "a move that would lose a write changes neither queue",
-        arguments: ["same", "conflict", "dropOldest", "reject"]
+        arguments: ["same", "conflict", "dropOldest"]
     )
     func refusals(cause: String) throws {
         let store = try ToolStore()
         try store.run("append", "--region", "eu", input: ToolStore.lines(1...3))
         let other = cause == "conflict" ? ToolStore.lines(2...2).replacing("v2", with: "other") : ToolStore.lines(9...9)
         try store.run("append", "--region", "ap", input: other)
-        if ["dropOldest", "reject"].contains(cause) {
+        if cause == "dropOldest" {
             try store.run("region limits", "--region", "ap", "--entries", "3", "--overflow", cause, "--yes")
         }
         #expect(

@@ -29,7 +29,7 @@ import Testing
         // A pipe gets JSON, so standard error has the line for a person.
         let piped = try Tool.run(words)
         #expect(piped.status == 0 && piped.lines.count == 1)
-        #expect(piped.errorOutput == "holdfast: \(line) --yes\n")
+        #expect(piped.errorOutput.withoutPlanDigest == "holdfast: \(line) --yes\n")
         // A program that asks for JSON also reads standard error.
         let json = try Tool.run(words + ["--format", "json"])
         #expect(json.status == 0 && json.errorOutput.isEmpty)
@@ -40,4 +40,9 @@ import Testing
         #expect(applied.status == 0 && !applied.output.contains("Nothing was changed"), "\(applied.errorOutput)")
         #expect(try state() != before || command.hasPrefix("compact"))
     }
+}
+
+extension String {
+    /// A suggested command without `--if-plan`, whose value depends on the store's random ID.
+    var withoutPlanDigest: String { replacing(#/ --if-plan [0-9a-f]{12}/#, with: "") }
 }

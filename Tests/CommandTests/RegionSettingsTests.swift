@@ -49,7 +49,9 @@ import Testing
         #expect(drops.map { $0["entries"] as? Int } == [30])
         #expect(drops.map { $0["first"] as? Int } == [1])
         #expect(drops.map { $0["last"] as? Int } == [30])
-        #expect(members["next"] as? String == "holdfast " + options.joined(separator: " ") + " --yes")
+        #expect(
+            (members["next"] as? String)?.withoutPlanDigest == "holdfast " + options.joined(separator: " ") + " --yes"
+        )
         #expect(try limits(store, "eu")["limitEntries"] is NSNull)
         #expect(try Tool.run(options + ["--yes"]).status == 0)
         #expect(try limits(store, "eu")["use"] as? Double == 1)

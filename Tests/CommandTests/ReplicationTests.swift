@@ -53,6 +53,19 @@ struct ReplicationTests {
         }
     }
 
+    @Test("the log cannot be stopped while a region lacks entries, and deliveries stay out of the history") func stop()
+        async throws
+    {
+        try await WALDeployment.run { d in
+            d.eu.faults.withLock { $0.isUnreachable = true }
+            try await d.us.submit("a")
+            let refused = try await run("replication stop STORE --yes", d)
+            #expect(refused.status == 1 && refused.errorOutput.contains("has not applied"), "\(refused.errorOutput)")
+            #expect(try await run("replication check-source STORE us --within 10m", d).status == 0)
+            #expect(try await !run("history STORE", d).output.contains("replayed"))
+        }
+    }
+
     @Test("a compacted store keeps its log, and a loaded or recovered one resets it") func copies() async throws {
         try await WALDeployment.run { d in
             d.eu.faults.withLock { $0.isUnreachable = true }

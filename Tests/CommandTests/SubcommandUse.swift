@@ -112,7 +112,7 @@ extension SubcommandUse {
     private static let replication =
         ["replication status STORE", "replication check-source STORE eu"].map {
             SubcommandUse(command: $0, kind: .copies, effect: lacksWAL)
-        } + [changes("replication skip STORE eu --yes", lacksWAL), changes("replication reset STORE", lacksWAL)]
+        } + ["skip STORE eu --yes", "reset STORE", "stop STORE"].map { changes("replication \($0)", lacksWAL) }
     private static let lacksWAL: Effect = { _ throws(Refusal) in throw Refusal(status: 1) }
 
     private static let entries = [

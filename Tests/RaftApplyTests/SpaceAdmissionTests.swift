@@ -20,6 +20,22 @@ import Testing
         return (try? copy.admit(bytes, queueBytes: queued)) != nil
     }
 
+    @Test("dead letters count until the reports include them, and only a replay may use the reserve") func rewrites()
+        throws
+    {
+        var (admission, report) = (SpaceAdmission(), Self.report("a", at: 1, queueBytesMax: 100))
+        report.space?.freeBytes = 600
+        admission.hold(70, until: 5)
+        admission.update([report], now: 0, silence: 10)
+        #expect(Self.admits(admission, 30) && !Self.admits(admission, 31))
+        report.syncedIndex = 5
+        admission.update([report], now: 0, silence: 10)
+        #expect(Self.admits(admission, 100))
+        #expect(throws: HoldfastError.self) { try admission.admit(101, queueBytes: 0, for: .rewrite) }
+        #expect(throws: HoldfastError.self) { try admission.admit(201, queueBytes: 0, for: .delivery) }
+        try admission.admit(200, queueBytes: 0, for: .delivery)
+    }
+
     @Test("appends since the last report and appends in flight count against the fullest disk") func counting() throws {
         var admission = SpaceAdmission()
         admission.update(

@@ -67,6 +67,8 @@ import TextFormats
     @Test("a retry that fails after it has dropped replaced dead letters says so") func partialRetry() async throws {
         let node = try await LocalAPI()
         try await park(in: node)
+        try await node.must("POST", "/append?region=ap", #"{"key":"other","value":"v"}"#)
+        try await node.must("POST", "/remove?region=ap&position=3&park=true")
         let target = try node.target
         func perform(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
             if case .retryDead = command { throw HoldfastError(code: .full, message: "The disk is full.") }
@@ -76,7 +78,7 @@ import TextFormats
             try await GuardedRetry("ap", .all, .drop).run(target.store, perform: perform)
         }
         #expect(error?.code == .full && error?.message.hasSuffix("dropped before this error: 1.") == true)
-        #expect(try await node.target.store.statistics(of: "ap").dead == 0)
+        #expect(try await node.target.store.statistics(of: "ap").dead == 1)
         await node.backend.close()
     }
 

@@ -28,13 +28,16 @@ extension FailoverCommand {
         }
         switch self {
         case .append(let regions, let frames, let ifEpoch):
-            let compares = version >= Self.comparingVersion
-            let call = try transaction.appendCall(frames, to: regions, ifEpoch: ifEpoch, now: now, compares: compares)
+            let rule: DuplicateRule = version >= Self.comparingVersion ? .comparedIfHeld : .identity
+            let call = try transaction.appendCall(frames, to: regions, ifEpoch: ifEpoch, now: now, rule: rule)
             return .appended(try transaction.append(call))
         case .appendFromOutbox(let regions, let frames):
             let call = try transaction.appendCall(frames, to: regions, ifEpoch: nil, now: now)
             return .appended(try transaction.append(fromOutbox: call, primary: transaction.currentLead.region))
-        case .wal(let command): return try command.execute(in: &transaction, now: now)
+        case .appendMoved(let region, let frames, let receipt):
+            let call = try transaction.appendCall(frames, to: [region], ifEpoch: nil, now: now, rule: .held)
+            return .appended(try transaction.append(call, moved: receipt))
+        case .wal(let command): return try command.execute(in: &transaction, now: now, version: version)
         case .withContext(let command, let context):
             try transaction.check(context)
             let outcome = try command.execute(in: &transaction, now: now, version: version)
@@ -217,14 +220,12 @@ extension StoreTransaction {
     }
 
     /// Validates the compressed writes (`frames`) of an append command, and builds the store's `AppendCall` from them.
-    ///
-    /// `compares`: Whether a write whose identity is already queued is checked for having the same content.
     func appendCall(
         _ frames: [LogFrame],
         to regions: [RegionID],
         ifEpoch: UInt64?,
         now: Timestamp,
-        compares: Bool = true
+        rule: DuplicateRule = .comparedIfHeld
     ) throws(HoldfastError) -> AppendCall {
         try AppendCall.checkRegions(regions)
         do throws(HoldfastError) {
@@ -234,7 +235,7 @@ extension StoreTransaction {
                 ifEpoch: ifEpoch,
                 enqueuedAt: now,
                 codec: core.codec,
-                comparesRepeated: compares
+                duplicateRule: rule
             )
         } catch {
             // The fault is in the command, which no replica can decode. Reject it instead of reporting a damaged store.

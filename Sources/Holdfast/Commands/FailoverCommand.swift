@@ -60,6 +60,8 @@ package enum FailoverCommand: Sendable, Hashable {
     case appendFromOutbox([RegionID], [LogFrame])
     /// Drops, dead-letters or moves queued entries for an operator; requires ``removalVersion``.
     case remove(RemovalStep)
+    /// Queues writes that an operator moves from another queue, with their receipt; requires ``receiptVersion``.
+    case appendMoved(RegionID, [LogFrame], MoveReceipt)
     /// Wraps a command with preconditions that are checked in its transaction; requires ``contextVersion``.
     indirect case withContext(FailoverCommand, Context)
 
@@ -147,7 +149,7 @@ package enum FailoverCommand: Sendable, Hashable {
     }
 
     /// The newest command version that this build supports.
-    package static let versionMax: UInt32 = 6
+    package static let versionMax: UInt32 = 7
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     ///
     /// In older versions, the identity alone makes a write a duplicate.
@@ -161,6 +163,10 @@ package enum FailoverCommand: Sendable, Hashable {
     package static let contextVersion: UInt32 = 5
     /// From this version on, an operator can drop, park and move queued entries.
     package static let removalVersion: UInt32 = 6
+    /// From this version on, the target of a move stores a receipt.
+    package static let receiptVersion: UInt32 = 7
+    /// From this version on, write-ahead replication can be stopped, and records no `replayed` events.
+    package static let walStopVersion: UInt32 = 7
 }
 
 /// The outcome of a command: its result, or a rejection that changed nothing.

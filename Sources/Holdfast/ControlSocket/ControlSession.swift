@@ -64,7 +64,8 @@ package final class ControlSession: Sendable {
         case "retry-dead": return try await retry(request, target)
         case "remove":
             let step = try request.read { (members) throws(JSONError) in try RemovalStep(members, by: caller) }
-            return ControlMessage("ok", try await target.perform(.remove(step), if: try Self.context(request)).members)
+            let result = try await target.remove(step, if: try Self.context(request))
+            return ControlMessage("ok", ["count": result.count, "mayArriveThrough": result.mayArriveThrough])
         case "accept-clock":
             let before = target.now
             try await target.acceptClock()
@@ -120,8 +121,8 @@ package final class ControlSession: Sendable {
             (command) async throws(HoldfastError) in try await target.perform(command, if: context)
         }
         switch outcome {
-        case .done(let retried, let dropped):
-            return ControlMessage("ok", ["count": retried, "dropped": drops ? dropped.count : nil])
+        case .done(let retried, let dropped, let warning):
+            return ControlMessage("ok", ["count": retried, "dropped": drops ? dropped : nil, "orderWarning": warning])
         case .refused(let refusal):
             return ControlMessage(
                 "error",
@@ -217,6 +218,17 @@ package final class ControlSession: Sendable {
         var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
         if case .writes(let writes) = request.content { known = writes }
         if case .new(let writes) = request.content { new = writes }
+        let receipt = try request.read { (members) throws(JSONError) in
+            try members.optional("moved", JSONFields.self).map(MoveReceipt.init(members:))
+        }
+        if let receipt, target.commandVersion >= FailoverCommand.receiptVersion {
+            guard regions.count == 1, new.isEmpty else {
+                throw .malformed("\"moved\" needs one region, and identities")
+            }
+            return try await target.perform(appending: known, to: regions) {
+                FailoverCommand.appendMoved(regions[0], $0, receipt).with(FailoverCommand.Context(ifEpoch: epoch))
+            }
+        }
         return .appended(try await target.append(known, new: new, to: regions, epoch, wait))
     }
 

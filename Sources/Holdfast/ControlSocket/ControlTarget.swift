@@ -111,8 +111,9 @@ extension LocalQueues: ControlTarget {
         case .dropDead(let region, let selection, _):
             return .count(try await controller.dropDeadLetters(region, selection, context), isLast: true)
         case .remove(let step):
-            let puts = try await read { (view) throws(HoldfastError) in try view.puts(of: step) }
-            return try await controller.execute(command, adding: puts)
+            return try await store.transact(needing: try await store.spaceNeed(of: step)) {
+                (transaction) throws(HoldfastError) in try command.execute(in: &transaction, now: now)
+            }
         case .setLimits(let region, let limits): try await controller.setLimits(limits, for: region, context)
         case .setTotalLimits(let limits): try await controller.setTotalLimits(limits, context)
         default: return try await controller.execute(command, adding: puts)

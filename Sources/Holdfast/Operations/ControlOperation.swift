@@ -40,7 +40,7 @@ package struct ControlOperation: Sendable {
         "look": Self(.read, []),
         "health": Self(.read, []),
         "lead": Self(.read, ["after", "waitMs"]),
-        "append": Self(.write, ["regions", "epoch", "waitMs"]),
+        "append": Self(.write, ["regions", "epoch", "waitMs", "moved"]),
         "ack": Self(.write, ["region", "through", "batch", "epoch"]) { (request) throws(JSONError) in
             .acknowledge(
                 try request.region(),
@@ -84,6 +84,7 @@ package struct ControlOperation: Sendable {
         "wal-reset": Self(.operate, ["log"]) { (request) throws(JSONError) in
             .wal(.reset(ifLog: try request.optional("log"), nonce: .random(in: 0 ... .max)))
         },
+        "wal-stop": Self(.operate, []) { _ in .wal(.stop) },
         "wal-skip": Self(.operate, ["region"]) { (request) throws(JSONError) in .wal(.skip(try request.region())) },
     ]
 
@@ -198,7 +199,9 @@ extension ControlMessage {
         case .setLease(let milliseconds): self.init("set-lease", ["leaseMs": milliseconds])
         case .wal(.reset(let log, _)): self.init("wal-reset", ["log": log])
         case .wal(.skip(let region)): self.init("wal-skip", ["region": region])
-        case .configure, .closing, .observe, .append, .appendFromOutbox, .drain, .raiseVersion, .wal, .withContext:
+        case .wal(.stop): self.init("wal-stop")
+        case .configure, .closing, .observe, .append, .appendFromOutbox, .appendMoved, .drain, .raiseVersion, .wal,
+            .withContext:
             return nil
         }
     }

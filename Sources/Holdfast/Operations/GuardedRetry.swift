@@ -20,7 +20,8 @@ package struct GuardedRetry: Sendable {
     }
 
     package enum Outcome: Sendable {
-        case done(retried: UInt64, dropped: Set<UInt64>)
+        /// `warning` says that the region may have newer writes that could not be checked.
+        case done(retried: UInt64, dropped: UInt64, warning: String?)
         case refused(Refusal)
     }
 
@@ -42,19 +43,46 @@ package struct GuardedRetry: Sendable {
         _ store: some StoreReading,
         perform: (FailoverCommand) async throws(HoldfastError) -> FailoverOutcome
     ) async throws(HoldfastError) -> Outcome {
-        let others = try await otherLettersOfKeys(store)
+        let before = try await store.statistics(of: region)
+        let parksKeys = try await store.replaySettings(for: region).exhaustion == .parkKey
+        // Read the selection before it is checked, so that a write that becomes a dead letter meanwhile is left alone.
+        var (letters, dead) = ([Letter](), [UInt64]())
+        try await store.eachDeadLetter(region) { letter in
+            dead.append(letter.position)
+            if selection.matches(letter.position, letter.write) { letters.append(Letter(letter)) }
+            return true
+        }
+        let others = parksKeys ? try await otherLettersOfKeys(store) : []
         guard others.isEmpty else { return .refused(.partOfKey(others)) }
         let replaced = policy == .retry ? [] : try await store.replacedLetters(of: region, selection)
         guard replaced.isEmpty || policy == .drop else { return .refused(.replaced(replaced.sorted())) }
-        var dropped: UInt64 = 0
+        letters.removeAll { replaced.contains($0.position) }
+        let head = try await store.statistics(of: region).headPosition
+        var (dropped, retried): (UInt64, UInt64) = (0, 0)
+        func warning() async -> String? {
+            guard policy != .retry, retried > 0, let first = letters.first?.position else { return nil }
+            let end = (try? await store.statistics(of: region).nextPosition) ?? .max
+            let left = head - min(head, first) - UInt64(dead.count { $0 >= first && $0 < head })
+            return orderWarning(left: left, hasAppends: end > before.nextPosition + retried, parksKeys: parksKeys)
+        }
         do throws(HoldfastError) {
             for part in replaced.isEmpty ? [] : DeadLetterSelection.positions(replaced).parts {
                 dropped += try await perform(.dropDead(region, part, below: .max)).processed.count
             }
-            let retried = try await perform(.retryDead(region, selection, below: .max)).processed.count
-            return .done(retried: retried, dropped: replaced)
+            try await Self.groups(of: letters, parksKeys: parksKeys).forEachFittingPart {
+                (groups) async throws(HoldfastError) in
+                for part in DeadLetterSelection.positions(Set(groups.joined())).parts {
+                    retried += try await perform(.retryDead(region, part, below: .max)).processed.count
+                }
+            }
+            return .done(retried: retried, dropped: dropped, warning: await warning())
         } catch {
             var error = error
+            if retried > 0 {
+                error.count = retried
+                error.message += " Dead letters that were queued before this error: \(retried)."
+                if let warning = await warning() { error.message += " \(warning)" }
+            }
             if dropped > 0 {
                 error.message += " Replaced dead letters that were dropped before this error: \(dropped)."
             }
@@ -62,10 +90,50 @@ package struct GuardedRetry: Sendable {
         }
     }
 
+    /// A selected dead letter, without its value.
+    private struct Letter {
+        let position: UInt64
+        let key: [UInt8]
+        let origin: RegionID
+
+        init(_ letter: DeadLetter) {
+            (position, key, origin) = (letter.position, letter.write.key, letter.write.origin)
+        }
+    }
+
+    /// Divides the letters' positions into the smallest consecutive groups that can be retried one at a time.
+    ///
+    /// The letters of a key stay together under `parkKey`, which would park the retried ones again. They also stay
+    /// together if their origins differ, because only their positions say which is newer.
+    private static func groups(of letters: [Letter], parksKeys: Bool) -> [[UInt64]] {
+        var keys: [[UInt8]: (last: Letter, staysTogether: Bool)] = [:]
+        for letter in letters {
+            let isMixed = keys[letter.key].map { $0.staysTogether || $0.last.origin != letter.origin } ?? false
+            keys[letter.key] = (letter, parksKeys || isMixed)
+        }
+        var (groups, end) = ([[UInt64]](), UInt64(0))
+        for letter in letters {
+            if groups.isEmpty || letter.position > end { groups.append([]) }
+            groups[groups.count - 1].append(letter.position)
+            if let key = keys[letter.key], key.staysTogether { end = max(end, key.last.position) }
+        }
+        return groups
+    }
+
+    /// Warns of the newer writes that could not be checked, because they had `left` the queue or arrived too late.
+    private func orderWarning(left: UInt64, hasAppends: Bool, parksKeys: Bool) -> String? {
+        guard left > 0 || hasAppends else { return nil }
+        let writes =
+            left > 0
+            ? "\(left) later \(left == 1 ? "write has" : "writes have") already left the queue"
+            : "Newer writes were appended during the retry"
+        let exception = parksKeys && !hasAppends ? ", or 'parkKey' has held back those writes all the time" : ""
+        return "\(writes). If any had the same key as a retried dead letter, the older value will overwrite it in "
+            + "'\(region)', unless the receiver compares times or clocks\(exception)."
+    }
+
     private func otherLettersOfKeys(_ store: some StoreReading) async throws(HoldfastError) -> [DeadLetter] {
-        guard case .positions(let positions) = selection,
-            try await store.replaySettings(for: region).exhaustion == .parkKey
-        else { return [] }
+        guard case .positions(let positions) = selection else { return [] }
         var (keys, others): (Set<[UInt8]>, [DeadLetter]) = ([], [])
         try await store.eachDeadLetter(region) { letter in
             if positions.contains(letter.position) { keys.insert(letter.write.key) }

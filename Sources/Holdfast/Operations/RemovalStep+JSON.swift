@@ -3,7 +3,7 @@ internal import ReplayFormat
 internal import ReplayStore
 internal import TextFormats
 
-// The JSON encoding of the `remove` request.
+// The JSON encoding of the `remove` request, and of the receipt that a move adds to `append`.
 
 extension RemovalStep {
     static let names = ["action", "region", "queue", "positions", "selected", "target", "reason"]
@@ -39,5 +39,15 @@ extension RemovalStep {
             cause: LeadCause(by: caller, reason: try members.optional("reason") ?? "")
         )
         self.init(intent, positions)
+    }
+}
+
+extension MoveReceipt {
+    init(members: JSONFields) throws(JSONError) {
+        self.init(
+            queue: try members.required("queue"),
+            source: try members.required("source"),
+            through: try members.required("through")
+        )
     }
 }

@@ -119,7 +119,7 @@ extension RegionReplay {
             try view.deadLetters(of: region) { (letter) throws(HoldfastError) in
                 guard letter.position < position else { return false }
                 if letter.position != next { count = 0 }
-                if letter.cause == .attempts { count += 1 }
+                if letter.cause == .attempts, !letter.isParkedByOperator { count += 1 }
                 next = letter.position + 1
                 return true
             }

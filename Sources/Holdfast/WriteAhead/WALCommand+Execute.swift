@@ -8,14 +8,20 @@ extension WALCommand {
     /// Executes the command in a transaction of the store.
     ///
     /// The outcome of an append is the current fence, the counter that invalidates delayed appends.
-    func execute(in transaction: inout StoreTransaction, now: Timestamp) throws(HoldfastError) -> FailoverOutcome {
+    func execute(in transaction: inout StoreTransaction, now: Timestamp, version: UInt32) throws(HoldfastError)
+        -> FailoverOutcome
+    {
         guard var wal = try transaction.wal() else {
             guard case .start(let nonce) = self else { throw .noWAL }
-            try transaction.checkQueuesAreEmpty(now: now)
+            if let (region, queue) = try transaction.firstBacklog(now: now) { throw .undelivered(queue, of: region) }
             return .events(try transaction.reset(WALState(store: transaction.storeID), nonce: nonce, now: now))
         }
         switch self {
         case .start: return .events([])
+        case .stop:
+            if let (region, queue) = try transaction.firstBacklog(now: now) { throw .cannotStop(queue, of: region) }
+            try transaction.removeWAL()
+            return .events([])
         case .reset(let expected, let nonce):
             return .events(expected ?? wal.id == wal.id ? try transaction.reset(wal, nonce: nonce, now: now) : [])
         case .append(let append, let frames):
@@ -30,7 +36,7 @@ extension WALCommand {
             wal.cursors[region] = cursor
             return .events(try transaction.continueReset(wal, now: now))
         case .report(let region, let report):
-            return .events(try transaction.record(report, of: region, in: wal, now: now))
+            return .events(try transaction.record(report, of: region, in: wal, now: now, version: version))
         }
     }
 }
@@ -73,7 +79,8 @@ extension StoreTransaction {
         _ report: WALCommand.Report,
         of region: RegionID,
         in wal: WALState,
-        now: Timestamp
+        now: Timestamp,
+        version: UInt32
     ) throws(HoldfastError) -> [FailoverEvent] {
         _ = try queue(region)
         // A response to a send from before a reset says nothing about the current log.
@@ -86,7 +93,9 @@ extension StoreTransaction {
         var events: [FailoverEvent] = []
         if report.fits, let place = report.through {
             try checkQueue(place.queue, of: region)
-            events = try acknowledge(region, through: place.position, now: now).events
+            // Nearly every write empties every queue, so `replayed` events would push all others out of the history.
+            let isReported = version < FailoverCommand.walStopVersion
+            events = try acknowledge(region, through: place.position, reportsReplay: isReported, now: now).events
         }
         events += try setNeedsResync(!report.fits, of: region, now: now)
         var next = wal
@@ -103,11 +112,10 @@ extension StoreTransaction {
 
     // MARK: Resets
 
-    /// Throws if any region has queued writes or dead letters, which starting the write-ahead log would discard.
-    fileprivate mutating func checkQueuesAreEmpty(now: Timestamp) throws(HoldfastError) {
-        let queues = try summaries(now: now).sorted { $0.key < $1.key }
-        guard let (region, queue) = queues.first(where: { $0.value.entries > 0 || $0.value.dead > 0 }) else { return }
-        throw .undelivered(queue, of: region)
+    /// The first region with queued writes or dead letters, which prevent starting and stopping the log.
+    fileprivate mutating func firstBacklog(now: Timestamp) throws(HoldfastError) -> (RegionID, QueueSummary)? {
+        let backlogs = try summaries(now: now).filter { $0.value.entries > 0 || $0.value.dead > 0 }
+        return backlogs.min { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
     /// Starts a reset: gives the log a new ID, and clears its head, the queues and the resync flags (R9).

@@ -10,6 +10,8 @@ package enum WALCommand: Sendable, Hashable {
     ///
     /// `nonce`: A random number for the log's ID, chosen by the proposer so that the command is deterministic.
     case start(nonce: UInt64)
+    /// Ends write-ahead replication, so that the store accepts plain appends again.
+    case stop
     /// Begins a reset, which gives the log a new ID and empties the queues; with `ifLog`, only if the log still has
     /// that ID.
     case reset(ifLog: UInt64?, nonce: UInt64)

@@ -25,6 +25,16 @@ extension HoldfastError {
         )
     }
 
+    static func cannotStop(_ queue: QueueSummary, of region: RegionID) -> Self {
+        Self(
+            code: .illegalTransition,
+            message: "Write-ahead replication cannot stop, because region '\(region)' has not applied \(queue.entries) "
+                + "entries of the log. Nothing was changed. Wait until it has, or discard them with "
+                + "'holdfast replication reset'.",
+            region: region
+        )
+    }
+
     static func undelivered(_ queue: QueueSummary, of region: RegionID) -> Self {
         var error = Self(
             code: .replayPending,

@@ -23,6 +23,8 @@ extension ReplicatedController {
     /// | 5 | Every change checks its epoch condition atomically |
     /// | 5 | The history records who changed the primary, and why |
     /// | 6 | An operator can drop, park and move queued entries |
+    /// | 7 | The target of a move records what it has received |
+    /// | 7 | Write-ahead replication can be stopped, and records no `replayed` events |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
     ///   error of the proposal, such as `outcomeUnknown`.

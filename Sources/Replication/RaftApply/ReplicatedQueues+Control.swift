@@ -84,6 +84,9 @@ extension ReplicatedQueues: ControlTarget {
                 lack,
                 version: FailoverCommand.removalVersion
             )
+        case .wal(.stop):
+            let (lack, version) = ("write-ahead replication cannot be stopped", FailoverCommand.walStopVersion)
+            try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: version)
         case .wal:
             let lack = "there is no write-ahead replication"
             try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: FailoverCommand.walVersion)

@@ -27,6 +27,8 @@ package struct RetainedChanges: Sendable, Hashable {
     package private(set) var removals: [Removal] = []
     /// The writes that have left each queue undelivered, by the queue's number; stored in one row per queue.
     package var departures: [UInt32: DepartureLog] = [:]
+    /// The receipts of the last moves into this store's queues, oldest first; stored in a row of its own.
+    package private(set) var moves: [MoveReceipt] = []
 
     package init() {}
 
@@ -40,6 +42,7 @@ package struct RetainedChanges: Sendable, Hashable {
         [
             (key: Self.key, fields: encoded()), (key: LeadCauses.key, fields: causes.encoded()),
             (key: Removal.key, fields: removals.flatMap { $0.encoded() }),
+            (key: MoveReceipt.key, fields: moves.flatMap { $0.encoded() }),
         ].filter { !$0.fields.isEmpty }
     }
 
@@ -52,6 +55,18 @@ package struct RetainedChanges: Sendable, Hashable {
         }
     }
 
+    /// Records a receipt, unless the same two queues already have one for a later position.
+    package mutating func add(_ receipt: MoveReceipt) {
+        guard receipt.through > moved(from: receipt.source, to: receipt.queue) else { return }
+        let others = moves.filter { $0.queue != receipt.queue || $0.source != receipt.source }
+        moves = (others + [receipt]).suffix(MoveReceipt.countMax)
+    }
+
+    /// The position up to which `queue` has received the entries of `source`; 0 if it has no receipt.
+    package func moved(from source: String, to queue: UInt32) -> UInt64 {
+        moves.last { $0.queue == queue && $0.source == source }?.through ?? 0
+    }
+
     /// Loads a superblock row into this value, unless a newer version of the row has been loaded already.
     ///
     /// Returns false if `key` does not name one of ``rows``.
@@ -62,6 +77,9 @@ package struct RetainedChanges: Sendable, Hashable {
             if found.last?.number ?? 0 >= changes.last?.number ?? 0 { changes = found }
         case LeadCauses.key:
             for (epoch, cause) in try LeadCauses(decoding: fields).byEpoch { causes.add(cause, epoch: epoch) }
+        case MoveReceipt.key:
+            var reader = ByteReader(fields)
+            while reader.remaining > 0 { add(try MoveReceipt(&reader)) }
         case Removal.key:
             var reader = ByteReader(fields)
             var found: [Removal] = []

@@ -32,6 +32,7 @@ package final class ReplayStore: Sendable {
     let claims = Lock<[RegionID: UInt64]>([:])
     /// The blocks that the last read of each region has prefetched.
     let loaded = Lock<[RegionID: LoadedBlocks]>([:])
+    package let sent: SentPositions
     /// The fencing epoch as of the last commit.
     package var epoch: UInt64 { catalog.withLock { $0.epoch } }
     /// The concurrent dispatch queue on which all reads run; `close` waits for them with a barrier.
@@ -56,6 +57,9 @@ package final class ReplayStore: Sendable {
         self.groupCommit = groupCommit
         self.storeID = core.superblock.store
         self.catalog = core.catalog
+        sent = SentPositions(
+            ends: core.queues.values.reduce(into: [:]) { $0[$1.row.number] = $1.row.nextPosition &- 1 }
+        )
         self.opened = Lock(opened)
     }
 

@@ -262,9 +262,10 @@ enum FormatTargets {
         seeds: {
             let directory = try TemporaryDirectory()
             try Fixture(name: "removed").copy(to: directory.appending("store"))
-            let kept = try StoreReader.open(directory.appending("store")).withSnapshot { view in
+            var kept = try StoreReader.open(directory.appending("store")).withSnapshot { view in
                 view.retainedChanges()
             }
+            kept.add(MoveReceipt(queue: 1, source: "a", through: 2))
             return kept.rows.map { [UInt8($0.key.count)] + $0.key + $0.fields }
         },
         decode: { input in
@@ -273,6 +274,7 @@ enum FormatTargets {
             var (kept, again) = (RetainedChanges(), RetainedChanges())
             guard (try? kept.merge(row: key, fields.span)) == true else { return false }
             for row in kept.rows { _ = try again.merge(row: row.key, row.fields.span) }
+            try same(again.moves, kept.moves)
             try same(again.departures, kept.departures)
             try same(again.removals.map(\.intent.positions), kept.removals.map(\.intent.positions))
             return true

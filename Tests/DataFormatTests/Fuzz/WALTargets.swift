@@ -61,7 +61,11 @@ enum WALTargets {
         let steps: [WALCommand] = [
             .reset(ifLog: 1, nonce: 2), .append(append, frames), .claimed("eu", log: 2, cursor), .report("eu", report),
         ]
-        return (steps.map(FailoverCommand.wal) + [.appendFromOutbox(["eu"], frames)]).map { [$0.kind] + $0.encoded() }
+        let appends: [FailoverCommand] = [
+            .appendFromOutbox(["eu"], frames),
+            .appendMoved("eu", frames, MoveReceipt(queue: 1, source: "a", through: 2)),
+        ]
+        return (steps.map(FailoverCommand.wal) + appends).map { [$0.kind] + $0.encoded() }
     }
 
     private static let delivery = FuzzTarget(

@@ -19,6 +19,7 @@ extension DeadLetterQueue {
         @OptionGroup var changed: Changed
         @Flag(help: "Apply the plan (default: print it).")
         var yes = false
+        @OptionGroup var binding: PlanOption
         @OptionGroup var format: FormatOption
 
         private var argument: StoreArgument { changed.argument }
@@ -30,11 +31,19 @@ extension DeadLetterQueue {
 
         func run() async throws {
             let (selection, found) = try changed.find()
-            guard yes else { return try printPlan(selection, found) }
+            let (reader, positions) = (try argument.openReader(), found.sorted())
+            let queue = try QueueScan(reader, argument.store).queue(of: region).row.number
+            let digest = PlanDigest(try reader.superblock().store, [UInt64(queue)] + positions)
+            guard yes else { return try printPlan(selection, found, digest) }
+            try binding.check(digest)
             let (dropped, left) = try await argument.withStore { store in
-                let dropped = try await store.execute(.dropDead(region, selection.letters(found), below: .max))
-                    .processed
-                    .count
+                var dropped: UInt64 = 0
+                // Even a deletion copies pages, so a full disk can need smaller transactions.
+                try await positions.forEachFittingPart { (positions) async throws(HoldfastError) in
+                    for part in DeadLetterSelection.positions(Set(positions)).parts {
+                        dropped += try await store.execute(.dropDead(region, part, below: .max)).processed.count
+                    }
+                }
                 return (dropped, try await store.statistics(of: region).dead)
             }
             try format.forObject.print([
@@ -42,7 +51,7 @@ extension DeadLetterQueue {
             ])
         }
 
-        private func printPlan(_ selection: EntrySelection, _ found: Set<UInt64>) throws {
+        private func printPlan(_ selection: EntrySelection, _ found: Set<UInt64>, _ digest: PlanDigest) throws {
             let ranges: [ClosedRange<UInt64>] = found.sorted().reduce(into: []) { $0.extend(by: $1) }
             // End the suggested command at the last match, so that it spares writes that are rejected later.
             var selection = selection
@@ -58,7 +67,9 @@ extension DeadLetterQueue {
                     Field(json: "positions", named.map { JSON.object($0.members) }),
                     Field(text: "positions", ranges.isEmpty ? "none" : positionsText(ranges, most: named.count)),
                 ],
-                next: "holdfast dlq drop \(shellQuoted(argument.store)) --region \(region) \(selection.words) --yes"
+                next: digest.applied(
+                    by: "holdfast dlq drop \(shellQuoted(argument.path.given)) --region \(region) \(selection.words)"
+                )
             )
         }
     }

@@ -44,7 +44,7 @@ extension DeadLetterQueue {
 
         func run() async throws {
             let (selection, found) = try changed.find()
-            let (retried, dropped, left) = try await argument.withStore { store in
+            let (retried, dropped, warning, left) = try await argument.withStore { store in
                 // `GuardedRetry` checks here whether newer writes of the same keys are queued, so that the check also
                 // works with a service of an earlier release.
                 let checked: JSONFields = ["force": store.usesSocket ? nil : true]
@@ -53,24 +53,23 @@ extension DeadLetterQueue {
                     selection.letters(found),
                     force ? .retry : dropReplaced ? .drop : .refuse
                 )
-                let head = try await store.statistics(of: region).headPosition
-                let dead = force ? [] : try await store.deadPositions(region, .all)
                 let outcome = try await retry.run(store) { (command) async throws(HoldfastError) in
                     guard case .retryDead = command else { return try await store.execute(command) }
                     return try await store.execute(command, checked)
                 }
                 switch outcome {
                 case .refused(let refusal): throw failure(refusal, selection)
-                case .done(let retried, let dropped):
-                    try await warnAboutDeliveredWrites(store, first: found.subtracting(dropped).min(), dead, head: head)
-                    return (retried, dropped.count, try await store.statistics(of: region).dead)
+                case .done(let retried, let dropped, let warning):
+                    return (retried, dropped, warning, try await store.statistics(of: region).dead)
                 }
             }
             try format.forObject.print([
                 Field("region", region), Field("retried", retried, as: "queued again"),
                 Field("dropped", dropped, as: "dropped, since replaced").only(if: dropReplaced),
                 Field("dead", left, as: "dead letters left"),
+                Field(json: "orderWarning", warning).only(if: warning != nil),
             ])
+            if let warning, HoldfastTool.takesText { errorOutput("holdfast: \(warning)") }
         }
 
         private func failure(_ refusal: GuardedRetry.Refusal, _ selection: EntrySelection) -> Failure {
@@ -102,27 +101,6 @@ extension DeadLetterQueue {
                     [("region", region.json), ("positions", letters.map(\.position).json)]
                 )
             }
-        }
-
-        /// Warns that the region may already have newer writes of the same keys.
-        ///
-        /// This cannot be checked, because the store does not keep the keys of delivered writes.
-        ///
-        /// `first`: The position of the first retried letter.
-        /// `dead`, `head`: The positions of all dead letters and of the queue's head, before the retry.
-        private func warnAboutDeliveredWrites(_ store: StoreAccess, first: UInt64?, _ dead: Set<UInt64>, head: UInt64)
-            async throws
-        {
-            guard !force, let first, HoldfastTool.takesText,
-                try await store.replaySettings(for: region).exhaustion != .parkKey
-            else { return }
-            let (passed, parked) = (head - min(head, first), UInt64(dead.count { $0 >= first }))
-            guard passed > parked else { return }
-            errorOutput(
-                "holdfast: \(counted(passed - parked, "later write has", "later writes have")) already left the queue. "
-                    + "If any had the same key as a retried dead letter, the older value will overwrite it in "
-                    + "'\(region)', unless the receiver compares times or clocks."
-            )
         }
 
         /// The maximum number of positions in an error's JSON object.

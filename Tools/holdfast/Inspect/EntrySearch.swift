@@ -117,7 +117,7 @@ extension WriteFate {
         case .dropped: "was dropped to make room in a full queue"
         case .expired: "was dropped, because it was older than the queue's limit"
         case .discarded: "was a dead letter, and was discarded with 'holdfast dlq drop'"
-        case .deleted: "was deleted with 'holdfast drop'"
+        case .deleted: "was deleted with 'holdfast drop'. The region has it only if it had been sent before that"
         case .damaged: "was lost in a damaged block"
         case .missing: "was lost, because its block was missing"
         case .drained: "was taken out of the queue by a drain"

@@ -35,6 +35,7 @@ struct ClockChanges: ParsableCommand {
         @OptionGroup var argument: StoreArgument
         @Flag(help: "Apply the change even if the next append then drops entries.")
         var yes = false
+        @OptionGroup var binding: PlanOption
         @OptionGroup var format: FormatOption
 
         func run() async throws {
@@ -46,11 +47,13 @@ struct ClockChanges: ParsableCommand {
                     estimate in
                     estimate.entries > present[region]?.entries ?? 0
                 }
+                let digest = try await store.planDigest(dropping: drops)
                 guard yes || drops.isEmpty else {
                     let fields = [Field(json: "verb", "clock accept"), Field(json: "store", argument.store)]
-                    try format.forObject.printPlan("accept this machine's clock", fields, dropping: drops)
+                    try format.forObject.printPlan("accept this machine's clock", fields, dropping: drops, digest)
                     return nil
                 }
+                try binding.check(digest)
                 return try await store.answer(ControlMessage("accept-clock")).read { (members) throws(JSONError) in
                     (try members.required("beforeMs"), try members.required("nowMs"))
                 }

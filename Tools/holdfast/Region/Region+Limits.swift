@@ -52,6 +52,7 @@ extension Region {
         var totalBytes: Limit<ByteCount>?
         @Flag(help: "Apply the change even if it drops entries.")
         var yes = false
+        @OptionGroup var binding: PlanOption
         @OptionGroup var format: FormatOption
 
         private var region: RegionID? { named.given }
@@ -100,14 +101,16 @@ extension Region {
                 estimate in
                 region == self.region || estimate.entries > before[region]?.entries ?? 0
             }
+            let digest = try await store.planDigest(dropping: drops)
             guard yes || drops.isEmpty else {
                 let fields = [
                     Field(json: "verb", "region limits"), Field(json: "store", argument.store),
                     Field(json: "region", region),
                 ]
-                try format.forObject.printPlan("set the limits", fields, dropping: drops)
+                try format.forObject.printPlan("set the limits", fields, dropping: drops, digest)
                 return false
             }
+            try binding.check(digest)
             // Set the region's limits before the total limits, so that nothing has changed if the store refuses them.
             for (region, limits) in wanted { try await store.execute(.setLimits(region, limits)) }
             if setsTotal { try await store.execute(.setTotalLimits(total)) }
@@ -172,7 +175,9 @@ extension Format {
     ///
     /// `plan`: A short description of the change.
     /// `fields`: The JSON fields that precede `drops`.
-    func printPlan(_ plan: String, _ fields: [Field], dropping drops: [RegionID: DropEstimate]) throws {
+    func printPlan(_ plan: String, _ fields: [Field], dropping drops: [RegionID: DropEstimate], _ digest: PlanDigest)
+        throws
+    {
         var (rows, lines): ([JSON], [Field]) = ([], [])
         for (region, estimate) in drops.sorted(by: { $0.key < $1.key }) {
             guard let positions = estimate.positions else { continue }
@@ -181,7 +186,7 @@ extension Format {
             let drop = "drops \(counted(estimate.entries, "entry", "entries")), \(range)"
             lines.append(Field(text: region.rawValue, drop))
         }
-        try printPlan(plan, fields + [Field(json: "drops", rows)] + lines, next: "\(Advice.typed()) --yes")
+        try printPlan(plan, fields + [Field(json: "drops", rows)] + lines, next: digest.applied())
     }
 }
 

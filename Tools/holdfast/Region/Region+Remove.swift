@@ -20,6 +20,7 @@ extension Region {
         @OptionGroup var target: Target
         @Flag(help: "Discard the region's queued writes and dead letters.")
         var yes = false
+        @OptionGroup var binding: PlanOption
         @OptionGroup var epoch: EpochOption
 
         func run() async throws {
@@ -38,15 +39,19 @@ extension Region {
                     Field("region", region), Field("entries", queue.entries),
                     Field("dead", queue.dead, as: "dead letters"),
                 ]
+                let digest = try await store.planDigest([
+                    UInt64(queue.queue), queue.nextPosition, queue.entries, queue.dead,
+                ])
                 guard yes || queue.entries == 0 && queue.dead == 0 else {
                     let plan =
                         [Field(json: "verb", "region remove"), Field(json: "store", target.argument.store)] + fields
                     return try target.format.forObject.printPlan(
                         "remove the region, and discard its writes",
                         plan,
-                        next: "\(Advice.typed()) --yes"
+                        next: digest.applied()
                     )
                 }
+                try binding.check(digest)
                 let events = try await store.configure(["remove": [region], "force": yes, "epoch": epoch.ifEpoch])
                 try target.format.forObject.print(
                     fields + [Field("events", events, events.map(\.name).joined(separator: ", "))]

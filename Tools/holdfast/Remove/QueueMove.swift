@@ -1,4 +1,3 @@
-import ArgumentParser
 import Holdfast
 import Platform
 import StoreTools
@@ -6,26 +5,33 @@ import TextFormats
 
 /// Moves the entries of one queue to another, so that a crash at any moment neither loses nor duplicates a write.
 ///
-/// Each batch is appended to the target before it is removed from the source, and the target deduplicates by identity,
-/// so repeating a batch is idempotent. Deduplication can also lose a write: if the target accepted the write's identity
-/// *before the move*, it ignores the write even if it no longer holds it. The move therefore first verifies that the
-/// source has no such write, and records the last verified position in the source's history. A repeated move skips the
-/// check up to that position, so it does not mistake its own earlier appends for such writes.
-struct QueueMove {
-    let source: QueueReader
-    let target: QueueReader
-    private(set) var tally = Tally()
-    /// The number of writes that the target would ignore as duplicates although it no longer holds them.
-    ///
-    /// `first` is the position of the first such write in the source queue.
-    private(set) var accepted: (entries: UInt64, first: UInt64) = (0, 0)
+/// Each batch is appended to the target before it is removed from the source. The target deduplicates by identity, so
+/// repeating a batch is idempotent, and it refuses a duplicate that it cannot compare with its original.
+final class QueueMove {
+    let plan: MovePlan
+    /// The entries that were removed from the source, because they were moved or were replaced by newer writes.
+    private(set) var (moved, dropped) = (RemovalResult(), RemovalResult())
+    /// The number of moved writes that the target already had.
+    private(set) var duplicates: UInt64 = 0
 
-    private let scan: QueueScan
-    private let intent: Removal.Intent
-    /// The origin that `--as-new` gives to the moved writes; nil if the writes keep their identities.
-    private let newOrigin: RegionID?
+    private let from: StoreAccess
+    private let to: StoreAccess
+    private let cause: LeadCause
+    /// The position that the target gives to the next write, unless another writer appends to it.
+    private var nextPosition: UInt64
+    private var hasOtherWriter = false
+    /// The number of entries that the target has dropped to make room, which ends the move.
+    private var evicted: UInt64 = 0
+    /// Whether the target stores receipts, which a service of an earlier release does not.
+    private var storesReceipts = true
+    private var lastProgress = System.elapsedMilliseconds
 
     private static let (batchEntriesMax, batchBytesMax) = (16_384, 4 << 20)
+
+    init(_ plan: MovePlan, from: StoreAccess, to: StoreAccess, reason: String) {
+        (self.plan, self.from, self.to) = (plan, from, to)
+        (cause, nextPosition) = (LeadCause(by: "", reason: reason), plan.target.end)
+    }
 
     /// Whether two paths lead to the same files, which a process can open only once.
     static func isOneStore(_ path: String, _ other: String?) throws -> Bool {
@@ -34,153 +40,114 @@ struct QueueMove {
         return FileSystem.realPath(StoreLocation(path).store) == FileSystem.realPath(StoreLocation(other).store)
     }
 
-    init(from: StorePath, _ region: RegionID, to: StorePath, _ targetRegion: RegionID, asNew: Bool, reason: String)
-        throws
-    {
-        let (here, there) = (try from.openReader(), try to.openReader())
-        let (own, other) = (try here.superblock(), try there.superblock())
-        guard !own.hasWAL, !other.hasWAL else {
-            throw HoldfastError.removesFromWAL.at(own.hasWAL ? from.store : to.store)
-        }
-        guard own.store != other.store || region != targetRegion else {
-            throw ValidationError(
-                "The source and the target are the same queue, or copies of it. Give another --to-region."
-            )
-        }
-        var targetScan = try QueueScan(there, to.store)
-        scan = try QueueScan(here, from.store)
-        (source, target) = (try scan.queue(of: region), try targetScan.queue(of: targetRegion))
-        // With `--as-new`, the origin names the source queue and the sequence number is the entry's position, so a
-        // repeated move gives each write the same identity again.
-        newOrigin = asNew ? try RegionID("\(own.store).m\(source.row.number)") : nil
-        intent = Removal.Intent(
-            .move,
-            region,
-            queue: source.row.number,
-            positions: min(source.head, source.end - 1)...(source.end - 1),
-            target: "\(targetRegion) of store \(other.store)" + (asNew ? ", as new writes" : ""),
-            cause: LeadCause(by: "", reason: reason)
-        )
-        try examine(here, there, &targetScan)
+    var orderWarning: String? { plan.orderWarning(hasOtherWriter: hasOtherWriter) }
+
+    /// The output fields that say which removed entries the source's region can have nevertheless.
+    var warningFields: [Field] {
+        var removed = moved
+        removed.add(dropped)
+        return removed.warningFields(plan.source.region)
     }
 
-    private mutating func examine(_ here: StoreReader, _ there: StoreReader, _ targetScan: inout QueueScan) throws {
-        let earlier = try here.withSnapshot { $0.retainedChanges().removals.map(\.intent) }.filter {
-            $0.queue == intent.queue && $0.action == .move
-        }
-        let verified = earlier.filter { $0.target == intent.target }.map(\.positions.upperBound).max() ?? 0
-        let number = target.row.number
-        let seen = try there.withSnapshot { (view) throws(HoldfastError) in try view.acceptedIdentities(of: number) }
-        var (scan, held, added) = (scan, IdentitySet?.none, Tally())
-        try scan.forEach(in: source, EntrySelection()) { entry in
-            tally.add(entry.write.rawBytes)
-            let identity = write(of: entry).identity
-            if !seen.contains(identity) {
-                added.add(entry.write.rawBytes)
-            } else if entry.position > verified {
-                held = try held ?? heldIdentities(there, &targetScan)
-                // A duplicate that the target still holds is safe: the append compares the contents, and fails if they
-                // differ. Count only the duplicates that the target no longer holds.
-                if held?.contains(identity) != true {
-                    accepted = (accepted.entries + 1, accepted.entries == 0 ? entry.position : accepted.first)
-                }
+    func run(dropsReplaced: Bool) async throws {
+        do {
+            if dropsReplaced, let first = plan.replaced.first, let last = plan.replaced.last {
+                try await plan.replaced.remove(intent(.drop, first...last), from: from, ifEpoch: nil, &dropped)
             }
-            return true
+            var rest = EntrySelection(to: plan.through)
+            while case let batch = try await readBatch(rest), let last = batch.last {
+                lastProgress = System.elapsedMilliseconds
+                try await batch.forEachFittingPart(waitForRoom: waitForRoom, move)
+                guard evicted == 0 else {
+                    let message = "The target has dropped \(evicted) of its oldest entries; 'holdfast lost' lists them."
+                    throw HoldfastError(code: .full, message: message, region: plan.target.region)
+                }
+                rest.from = last.position + 1
+            }
+        } catch {
+            throw failure(for: error)
+        }
+    }
+
+    private func intent(_ action: Removal.Action, _ positions: ClosedRange<UInt64>) -> Removal.Intent {
+        let (source, target) = (plan.source, action == .move ? plan.targetName : "")
+        return Removal.Intent(
+            action,
+            source.region,
+            queue: source.row.number,
+            positions: positions,
+            target: target,
+            cause: cause
+        )
+    }
+
+    private func readBatch(_ selection: EntrySelection) async throws -> [QueueEntry] {
+        // A replica's files can still have entries that were dropped a moment ago.
+        _ = try await from.answer(ControlMessage("look"))
+        var (scan, entries, bytes) = (plan.scan, [QueueEntry](), 0)
+        try scan.forEach(in: plan.source, selection, reports: false) { entry in
+            entries.append(entry)
+            bytes += entry.write.rawBytes
+            return entries.count < Self.batchEntriesMax && bytes < Self.batchBytesMax
         }
         try scan.checkDamage(others: "unchanged")
-        try checkRoom(for: added, there)
+        return entries
     }
 
-    /// The identities of the target's entries and dead letters.
-    private func heldIdentities(_ reader: StoreReader, _ scan: inout QueueScan) throws -> IdentitySet {
-        var held = IdentitySet()
-        try scan.forEach(in: target, EntrySelection(), reports: false) { entry in
-            held.insert(IdentityRange(entry.write.identity))
-            return true
+    /// Gives the target's service up to `--wait` to deliver some of its full queue.
+    private func waitForRoom() async -> Bool {
+        guard !to.isOwn, System.elapsedMilliseconds - lastProgress < WaitOption.milliseconds else { return false }
+        return (try? await Task.sleep(for: .milliseconds(20))) != nil
+    }
+
+    private func move(_ entries: ArraySlice<QueueEntry>) async throws(HoldfastError) {
+        guard evicted == 0, let first = entries.first?.position, let last = entries.last?.position else { return }
+        let writes = entries.map(plan.write).filter { !plan.hasLeftTarget($0.identity) }
+        let added = writes.isEmpty ? 0 : try await append(writes, through: last)
+        guard evicted == 0 else { return }
+        if added < entries.count {
+            // Both moves store their receipts before this check, so at least one of them notices the other.
+            try plan.checkNoOppositeMove(try await from.read { $0.retainedChanges() })
         }
-        try reader.eachDeadLetter(target.region) { letter in
-            held.insert(IdentityRange(letter.write.identity))
-            return true
-        }
-        held.normalize()
-        return held
+        moved.add(try await from.remove(RemovalStep(intent(.move, plan.source.head...plan.through), [first...last])))
+        duplicates += UInt64(entries.count - added)
+        lastProgress = System.elapsedMilliseconds
+        StoreProgress.note(.remove, moved.count + dropped.count, of: plan.tally.entries)
     }
 
-    /// Throws if the target may drop its oldest entries to make room for the `added` writes.
-    ///
-    /// A target that rejects writes when it is full needs no check, because it loses nothing.
-    private func checkRoom(for added: Tally, _ reader: StoreReader) throws {
-        let (row, limits) = (target.row, target.row.limits)
-        guard limits.overflow == .dropOldest, added.entries > 0 else { return }
-        let total = try reader.withSnapshot { (view) throws(HoldfastError) in try view.totalLimits() }
-        // Estimate with uncompressed sizes: replicas count raw bytes, and the entries may not compress.
-        let fits =
-            row.entries + added.entries <= limits.entriesMax ?? .max
-            && max(row.rawBytes, row.storedBytes) + added.bytes + 32 * added.entries <= limits.bytesMax ?? .max
-        guard !fits || total != .unlimited else { return }
-        throw Failure(
-            .other,
-            code: "full",
-            "Nothing was moved. The queue of region '\(target.region)' drops its oldest entries when it is full, and "
-                + "may have no room for \(counted(added.entries, "more entry", "more entries")). Raise its limits, or "
-                + "let it reject writes.",
-            next: "holdfast region limits \(shellQuoted(reader.path)) --region \(target.region) --overflow reject"
-        )
-    }
-
-    private func write(of entry: QueueEntry) -> OutstandingWrite {
-        var write = entry.write
-        if let newOrigin { (write.origin, write.incarnation, write.sequence) = (newOrigin, 0, entry.position) }
-        return write
-    }
-
-    /// Moves the entries; returns how many were removed from the source, and how many the target ignored as duplicates.
-    func run(from: StoreAccess, to: StoreAccess) async throws -> (moved: UInt64, duplicates: UInt64) {
-        var (scan, rest, moved, duplicates) = (scan, EntrySelection(), UInt64(0), UInt64(0))
-        guard tally.entries > 0 else { return (0, 0) }
-        try await from.execute(.remove(RemovalStep(intent, [])))
-        do {
-            while true {
-                var (writes, bytes, last) = ([OutstandingWrite](), 0, UInt64(0))
-                try scan.forEach(in: source, rest, reports: false) { entry in
-                    writes.append(write(of: entry))
-                    (bytes, last) = (bytes + entry.write.rawBytes, entry.position)
-                    return writes.count < Self.batchEntriesMax && bytes < Self.batchBytesMax
-                }
-                try scan.checkDamage(others: "unchanged")
-                guard !writes.isEmpty else { return (moved, duplicates) }
-                duplicates += try await append(writes, to: to)
-                moved += try await from.execute(.remove(RemovalStep(intent, [last...last]))).processed.count
-                rest.from = last + 1
-                StoreProgress.note(.remove, moved, of: tally.entries)
-            }
-        } catch {
-            var failure = HoldfastTool.failure(for: error)
-            let progress =
-                "\(counted(moved, "entry was", "entries were")) moved, and the others are still in the source."
-            failure.append("\(progress) It is safe to run the same command again.", [("moved", moved.json)])
-            throw failure
-        }
-    }
-
-    /// Appends to the target, and returns the number of duplicates.
-    private func append(_ writes: [OutstandingWrite], to store: StoreAccess) async throws(HoldfastError) -> UInt64 {
+    /// Appends to the target, and returns the number of writes that were new to it.
+    private func append(_ writes: [OutstandingWrite], through last: UInt64) async throws(HoldfastError) -> Int {
+        let moved: JSONFields = ["queue": plan.target.row.number, "source": plan.sourceName, "through": last]
+        let members: JSONFields = ["regions": [plan.target.region], "moved": storesReceipts ? moved : nil]
         do throws(HoldfastError) {
-            let request = ControlMessage("append", ["regions": [target.region]], .writes(writes))
-            guard case .appended(let receipts) = try FailoverOutcome(try await store.answer(request)),
-                let receipt = receipts.first
-            else { throw FailoverOutcome.wrong }
-            guard receipt.dropped == 0 else {
-                throw HoldfastError(
-                    code: .full,
-                    message:
-                        "The target has dropped \(receipt.dropped) of its oldest entries; 'holdfast lost' lists them.",
-                    region: target.region
-                )
+            let response = try await to.answer(ControlMessage("append", members, .writes(writes)))
+            guard case .appended(let receipts) = try FailoverOutcome(response), let receipt = receipts.first else {
+                throw FailoverOutcome.wrong
             }
-            return UInt64(receipt.duplicates.count)
+            hasOtherWriter = hasOtherWriter || receipt.positions.lowerBound != nextPosition
+            nextPosition = receipt.positions.upperBound
+            evicted += receipt.dropped
+            return receipt.positions.count
         } catch {
-            throw error.at(StoreLocation(store.path).store)
+            guard error.code == .unknownCommand, storesReceipts else { throw error.at(StoreLocation(to.path).store) }
+            storesReceipts = false
+            return try await append(writes, through: last)
         }
+    }
+
+    private func failure(for error: any Error) -> Failure {
+        var failure = HoldfastTool.failure(for: error)
+        let replaced = dropped.count > 0 ? ", \(dropped.count) dropped as replaced" : ""
+        let advice =
+            (error as? HoldfastError)?.code == .identityConflict
+            ? "The target has other writes with the same identities, so add --as-new."
+            : "It is safe to run the same command again."
+        failure.append(
+            "\(counted(moved.count, "entry was", "entries were")) moved\(replaced), and the others are still in the "
+                + "source. \(advice)",
+            [("moved", moved.count.json)] + warningFields.members
+        )
+        if moved.count > 0, let orderWarning { failure.append(orderWarning) }
+        return failure
     }
 }

@@ -9,9 +9,9 @@ import TextFormats
 /// the selection stays valid while the queue changes.
 struct RemovalOptions: ParsableArguments {
     static let limits = """
-        A batch that is already in flight cannot be recalled, so pause a running replay first. A large selection takes \
-        several transactions; after an interruption, run the command again. Once this command has been used, older \
-        releases that lack it refuse to open the store.
+        A batch that has been sent cannot be recalled, so pause a running replay first. The result says which entries \
+        may have been sent. A large selection takes several transactions; after an interruption, run the command \
+        again. Once this command has been used, older releases that lack it refuse to open the store.
         """
 
     @OptionGroup var argument: StoreArgument
@@ -23,6 +23,7 @@ struct RemovalOptions: ParsableArguments {
     @OptionGroup var cause: ReasonOption
     @Flag(help: "Apply the plan (default: print it).")
     var yes = false
+    @OptionGroup var binding: PlanOption
     @OptionGroup var epoch: EpochOption
     @OptionGroup var format: FormatOption
 
@@ -32,18 +33,8 @@ struct RemovalOptions: ParsableArguments {
         yes ? "Each selected entry is either removed or still queued. Run the command again to remove the rest." : nil
     }
 
-    /// The count, size and positions of the queued entries that match the filters.
-    private struct Found {
-        var tally = Tally()
-        /// The matching positions as ranges, of which only the first `rangesListed` are kept.
-        var ranges: [ClosedRange<UInt64>] = []
-        var last: UInt64 = 0
-    }
-
     /// The maximum number of ranges that a plan lists in JSON.
     private static let rangesListed = 1000
-    /// How many removal transactions one scan of the queue prepares; a scan for each would reread the same blocks.
-    private static let stepsAhead = 64
 
     func run(_ action: Removal.Action) async throws {
         let reader = try argument.openReader()
@@ -52,19 +43,27 @@ struct RemovalOptions: ParsableArguments {
         let queue = try scan.queue(of: region)
         var selection = try filter.selection(at: scan.now)
         let found = try find(selection, queue, &scan)
-        let warning = try inFlightWarning(queue, argument.path)
-        // End the selection at the last match, so that neither this run nor the command that the plan suggests removes
-        // entries that are appended later.
-        if selection.positions.isEmpty, found.last > 0 { selection.to = found.last }
-        guard yes else { return try printPlan(action, selection, found, warning) }
-        let (removed, left) = try await argument.withStore { store in
-            (try await remove(action, selection, found, from: store), try await store.statistics(of: region))
+        let (id, number, last) = (try reader.superblock().store, queue.row.number, found.last ?? 0)
+        let planned = found.tally.entries + (try reader.removedEarlier([action], queue: number, through: last))
+        let digest = PlanDigest(id, [UInt64(number), last, planned])
+        guard yes else {
+            // End the suggested command at the last match, so that it spares entries that are appended later.
+            if selection.positions.isEmpty, last > 0 { selection.to = last }
+            return try printPlan(action, selection, found, digest, try inFlightWarning(queue, argument.path))
         }
-        try format.forObject.print([
-            Field("region", region), Field(action == .park ? "parked" : "dropped", removed),
-            Field("remaining", left.entries, as: "still queued"), Field("dead", left.dead, as: "dead letters"),
-            Field("warning", warning).only(if: warning != nil),
-        ])
+        try binding.check(digest)
+        let cause = LeadCause(by: "", reason: cause.reason ?? "")
+        let intent = Removal.Intent(action, region, queue: number, positions: (found.first ?? 0)...last, cause: cause)
+        let (result, left) = try await argument.withStore { store in
+            (try await remove(found, intent, from: store, id), try await store.statistics(of: region))
+        }
+        let removed = result.count
+        try format.forObject.print(
+            [
+                Field("region", region), Field(action == .park ? "parked" : "dropped", removed),
+                Field("remaining", left.entries, as: "still queued"), Field("dead", left.dead, as: "dead letters"),
+            ] + result.warningFields(region)
+        )
         guard removed < found.tally.entries else { return }
         throw Failure(
             .other,
@@ -75,18 +74,16 @@ struct RemovalOptions: ParsableArguments {
         )
     }
 
-    private func find(_ selection: EntrySelection, _ queue: QueueReader, _ scan: inout QueueScan) throws -> Found {
-        var (found, missing) = (Found(), selection.positions)
-        try scan.forEach(in: queue, selection) { entry in
-            found.tally.add(entry.write.rawBytes)
-            found.ranges.extend(by: entry.position)
-            if found.ranges.count > Self.rangesListed { found.ranges.removeLast() }
-            found.last = entry.position
+    private func find(_ selection: EntrySelection, _ queue: QueueReader, _ scan: inout QueueScan) throws
+        -> SelectedEntries
+    {
+        var (found, missing) = (SelectedEntries(), selection.positions)
+        try scan.forEachSummary(in: queue, selection) { entry, _ in
+            found.add(entry.position, rawBytes: entry.rawBytes)
             missing.remove(entry.position)
-            return true
         }
         try scan.checkDamage(others: "unchanged")
-        guard !missing.isEmpty || found.last == 0 && !selection.isAll else { return found }
+        guard !missing.isEmpty || found.last == nil && !selection.isAll else { return found }
         let place = "\(shellQuoted(argument.store)) --region \(region)"
         throw Failure(
             .notFound,
@@ -97,90 +94,60 @@ struct RemovalOptions: ParsableArguments {
         )
     }
 
-    private func printPlan(_ action: Removal.Action, _ selection: EntrySelection, _ found: Found, _ warning: String?)
+    private func printPlan(
+        _ action: Removal.Action,
+        _ selection: EntrySelection,
+        _ found: SelectedEntries,
+        _ digest: PlanDigest,
+        _ warning: String?
+    )
         throws
     {
         let entries = counted(found.tally.entries, "entry", "entries")
+        let ranges = found.ranges(count: Self.rangesListed)
         let more =
             (cause.reason.map { " --reason=\(shellQuoted($0))" } ?? "")
             + (epoch.ifEpoch.map { " --if-epoch \($0)" } ?? "")
         try format.forObject.printPlan(
             action == .park
-                ? "turn \(entries) into dead letters" : "delete \(entries), which '\(region)' will never receive",
+                ? "turn \(entries) into dead letters" : "delete \(entries) from the queue of '\(region)'",
             [
                 Field(json: "verb", action.name), Field(json: "store", argument.store), Field(json: "region", region),
                 Field(json: "entries", found.tally.entries),
                 Field("rawBytes", found.tally.bytes, as: "size", bytesText(found.tally.bytes)),
                 Field(
                     "positions",
-                    found.ranges.map { JSON.object($0.members) },
-                    found.last == 0 ? "none" : positionsText(found.ranges, most: 12)
+                    ranges.map { JSON.object($0.members) },
+                    ranges.isEmpty ? "none" : positionsText(ranges, most: 12)
                 ),
                 Field("warning", warning).only(if: warning != nil),
             ],
-            next:
-                "holdfast \(action.name) \(shellQuoted(argument.path.given)) --region \(region) "
-                + "\(selection.words)\(more) --yes"
+            next: digest.applied(
+                by: "holdfast \(action.name) \(shellQuoted(argument.path.given)) --region \(region) "
+                    + "\(selection.words)\(more)"
+            )
         )
     }
 
-    private func remove(_ action: Removal.Action, _ selection: EntrySelection, _ found: Found, from store: StoreAccess)
-        async throws -> UInt64
+    /// `id`: The ID of the store in which the entries were found.
+    private func remove(_ found: SelectedEntries, _ intent: Removal.Intent, from store: StoreAccess, _ id: StoreID)
+        async throws -> RemovalResult
     {
-        guard let first = found.ranges.first?.lowerBound else { return 0 }
-        // Scan again: the store may have been replaced while this process waited for its lock.
-        var scan = try QueueScan(try StoreLocation(argument.path.given).openReader(), argument.store)
-        let queue = try scan.queue(of: region)
-        let cause = LeadCause(by: "", reason: cause.reason ?? "")
-        let intent = Removal.Intent(
-            action,
-            region,
-            queue: queue.row.number,
-            positions: first...found.last,
-            cause: cause
-        )
-        var (rest, removed) = (selection, UInt64(0))
-        rest.from = first
-        while true {
-            var steps = StepList()
-            try scan.forEach(in: queue, rest, reports: false) { entry in
-                steps.add(entry, bytes: action == .park ? entry.write.rawBytes : 0)
-                return steps.all.count < Self.stepsAhead
-            }
-            guard let last = steps.all.last?.last else { return removed }
-            for positions in steps.all {
-                do throws(HoldfastError) {
-                    let command = FailoverCommand.remove(RemovalStep(intent, positions))
-                    removed += try await store.execute(command, ["epoch": epoch.ifEpoch]).processed.count
-                } catch {
-                    var failure = Failure(error.at(argument.store))
-                    if removed > 0 {
-                        failure.append(
-                            "Before that, \(counted(removed, "entry was", "entries were")) removed.",
-                            [("removed", removed.json)]
-                        )
-                    }
-                    throw failure
-                }
-                StoreProgress.note(.remove, removed, of: found.tally.entries)
-            }
-            rest.from = last.upperBound + 1
+        guard try await store.read({ $0.superblock.store }) == id else {
+            throw Failure(.inUse, "The store was replaced during the command. Nothing was changed. Run it again.")
         }
-    }
-}
-
-/// Ascending positions, divided into parts that fit into one ``RemovalStep`` each.
-private struct StepList {
-    private(set) var all: [[ClosedRange<UInt64>]] = []
-    private var last = Tally()
-
-    mutating func add(_ entry: QueueEntry, bytes: Int) {
-        let isFull =
-            all.last?.count ?? .max >= RemovalStep.rangesMax || last.entries == RemovalStep.positionsMax
-            || last.bytes > RemovalStep.parkedBytesMax / 4
-        if isFull { (all, last) = (all + [[]], Tally()) }
-        all[all.count - 1].extend(by: entry.position)
-        last.add(bytes)
+        var result = RemovalResult()
+        do throws(HoldfastError) {
+            try await found.remove(intent, from: store, ifEpoch: epoch.ifEpoch, &result)
+            return result
+        } catch {
+            var failure = Failure(error.at(argument.store))
+            guard result.count > 0 else { throw failure }
+            let removed = counted(result.count, "entry was", "entries were")
+            failure.append("Before that, \(removed) removed.", [("removed", result.count.json)])
+            if let warning = result.warning(region) { failure.append(warning, result.warningFields(region).members) }
+            throw failure
+        }
     }
 }
 

@@ -23,12 +23,14 @@ extension Replication {
         @OptionGroup var argument: StoreArgument
         @Flag(help: "Apply the plan (default: print it).")
         var yes = false
+        @OptionGroup var binding: PlanOption
         @OptionGroup var format: FormatOption
 
         func run() async throws {
             let state = try argument.openReader().state()
             let wal = try state.requireWAL(argument.store)
             let (entries, path) = (state.queues.reduce(0) { $0 &+ $1.entries }, shellQuoted(argument.path.given))
+            let digest = PlanDigest(wal.store, [wal.id, wal.head?.index ?? 0, entries])
             guard yes else {
                 return try format.forObject.printPlan(
                     "drop \(counted(entries, "queued entry", "queued entries")), and continue from the most "
@@ -37,9 +39,10 @@ extension Replication {
                         Field(json: "verb", "replication reset"), Field("head", wal.head?.index),
                         Field(json: "entries", entries),
                     ],
-                    next: "holdfast replication reset \(path) --yes"
+                    next: digest.applied(by: "holdfast replication reset \(path)")
                 )
             }
+            try binding.check(digest)
             // The nonce is a placeholder: the service generates its own.
             _ = try await argument.withStore { try await $0.execute(.wal(.reset(ifLog: nil, nonce: 0))) }
             try format.forObject.print([

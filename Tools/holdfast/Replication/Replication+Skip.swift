@@ -19,13 +19,19 @@ extension Replication {
         @OptionGroup var target: Region.Target
         @Flag(help: "Apply the plan (default: print it).")
         var yes = false
+        @OptionGroup var binding: PlanOption
 
         func run() async throws {
-            guard !yes else { return try await target.change(.wal(.skip(target.region))) }
+            if yes, binding.ifPlan == nil { return try await target.change(.wal(.skip(target.region))) }
             let (store, region) = (target.argument.store, target.region)
             let state = try target.argument.openReader().state()
             let wal = try state.requireWAL(store)
             try state.check(region, store)
+            let digest = PlanDigest(wal.store, [wal.id, state.awaitedRegions.contains(region) ? 1 : 0])
+            guard !yes else {
+                try binding.check(digest)
+                return try await target.change(.wal(.skip(region)))
+            }
             try target.format.forObject.printPlan(
                 "finish the reset without \(region), and give up the writes that only its database has",
                 [
@@ -37,7 +43,9 @@ extension Replication {
                         as: "highest other index"
                     ),
                 ],
-                next: "holdfast replication skip \(shellQuoted(target.argument.path.given)) --region \(region) --yes"
+                next: digest.applied(
+                    by: "holdfast replication skip \(shellQuoted(target.argument.path.given)) --region \(region)"
+                )
             )
         }
     }

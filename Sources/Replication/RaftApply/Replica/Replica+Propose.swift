@@ -55,10 +55,10 @@ package final class ReplicaSession: Sendable {
 
     /// Executes a command on every replica, and returns its outcome; throws if the command was refused.
     package func execute(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
-        let admitted = try replica.admit(command)
-        defer { if admitted > 0 { replica.admission.withLock { $0.release(admitted) } } }
-        let outcome = try await run { (id, respondedBelow) async throws(HoldfastError) in
-            try await replica.propose(command, as: id, respondedBelow: respondedBelow, while: leadership).outcome
+        let outcome = try await replica.admitting(command) { () async throws(HoldfastError) in
+            try await run { (id, respondedBelow) async throws(HoldfastError) in
+                try await replica.propose(command, as: id, respondedBelow: respondedBelow, while: leadership).outcome
+            }
         }
         if case .refused(let error) = outcome { throw error.at(replica.stateMachine.path) }
         return outcome

@@ -20,21 +20,45 @@ extension Replica {
         return space
     }
 
-    /// Counts a command's writes as in flight, and returns their size; throws if a replica lacks the space for them.
-    func admit(_ command: FailoverCommand) throws(HoldfastError) -> UInt64 {
-        let (frames, copies): ([LogFrame], Int) =
-            switch command.parts.command {
-            case .append(let regions, let frames, _), .appendFromOutbox(let regions, let frames):
-                (frames, regions.count)
-            case .wal(.append(_, let frames)): (frames, stateMachine.machine?.configuration.regions.count ?? 1)
-            default: ([], 0)
-            }
-        let bytes = UInt64(copies * frames.reduce(0) { $0 + $1.bytes.count })
-        guard bytes > 0 else { return 0 }
-        let queueBytes = stateMachine.queueBytes
-        try admission.withLock { (admission) throws(HoldfastError) in try admission.admit(bytes, queueBytes: queueBytes)
+    /// Runs `propose`, unless the command would make the store larger than some replica's disk allows.
+    func admitting(_ command: FailoverCommand, _ propose: () async throws(HoldfastError) -> FailoverOutcome)
+        async throws(HoldfastError) -> FailoverOutcome
+    {
+        guard let (size, purpose) = try await growth(by: command), size > 0 else { return try await propose() }
+        let (bytes, queueBytes) = (UInt64(size), stateMachine.queueBytes)
+        try admission.withLock { (admission) throws(HoldfastError) in
+            try admission.admit(bytes, queueBytes: queueBytes, for: purpose)
         }
-        return bytes
+        defer { admission.withLock { $0.release(bytes) } }
+        let outcome = try await propose()
+        if purpose != .append, case .count = outcome {
+            let index = stateMachine.applied.index
+            admission.withLock { $0.hold(bytes, until: index) }
+        }
+        return outcome
+    }
+
+    /// The number of bytes that a command writes; nil if it does not make the store larger.
+    private func growth(by command: FailoverCommand) async throws(HoldfastError) -> (Int, SpaceAdmission.Purpose)? {
+        func size(_ frames: [LogFrame]) -> Int { frames.reduce(0) { $0 + $1.bytes.count } }
+        let need: SpaceNeed
+        switch command.parts.command {
+        case .append(let regions, let frames, _), .appendFromOutbox(let regions, let frames):
+            return (regions.count * size(frames), .append)
+        case .appendMoved(_, let frames, _): return (size(frames), .append)
+        case .wal(.append(_, let frames)):
+            return ((stateMachine.machine?.configuration.regions.count ?? 1) * size(frames), .append)
+        case .park(let region, let entries):
+            return (try await stateMachine.store.spaceNeed(parking: entries, of: region).writtenBytes, .delivery)
+        case .remove(let step):
+            // A replica that is behind would miss some of the entries.
+            try await wait(for: .linearizable)
+            need = try await stateMachine.store.spaceNeed(of: step)
+        case .retryDead(let region, let selection, let end):
+            need = try await stateMachine.store.spaceNeed(retrying: selection, of: region, below: end)
+        default: return nil
+        }
+        return need.grows ? (need.writtenBytes, .rewrite) : nil
     }
 
     /// Throws unless a copy of the store fits on the disk.

@@ -16,11 +16,13 @@ extension FailoverCommand {
         case heartbeat, observe, demoteAndPromote, switchover, readmit, pause, resume, clearResync, append, acknowledge
         case drain, setLimits, setTotalLimits, setReplaySettings, park, retryDead, dropDead, raiseVersion, setAttempts
         case replacePrimary, take, dropExcess, configureWithLease, setLease, closing, wal, appendFromOutbox
-        case withContext, remove
+        case withContext, remove, appendMoved
     }
 
     /// Whether commands of this kind queue writes.
-    static func isAppend(kind: UInt8) -> Bool { kind == Kind.append.rawValue || kind == Kind.appendFromOutbox.rawValue }
+    static func isAppend(kind: UInt8) -> Bool {
+        kind == Kind.append.rawValue || kind == Kind.appendFromOutbox.rawValue || kind == Kind.appendMoved.rawValue
+    }
 
     /// The number that identifies this kind of command in a ``CommandEnvelope``.
     package var kind: UInt8 {
@@ -33,6 +35,7 @@ extension FailoverCommand {
             case .wal: .wal
             case .withContext: .withContext
             case .remove: .remove
+            case .appendMoved: .appendMoved
             case .appendFromOutbox: .appendFromOutbox
             case .heartbeat: .heartbeat
             case .observe: .observe
@@ -84,6 +87,10 @@ extension FailoverCommand {
             bytes.append(optional: context.ifRegions) { $0.append(regions: $1) }
             bytes.append(optional: context.cause) { $0 += $1.encoded() }
             bytes += [command.kind] + command.encoded()
+        case .appendMoved(let region, let frames, let receipt):
+            bytes.append(region: region)
+            bytes.append(frames: frames)
+            bytes += receipt.encoded()
         case .appendFromOutbox(let regions, let frames):
             bytes.append(regions: regions)
             bytes.append(frames: frames)
@@ -203,6 +210,8 @@ extension FailoverCommand {
             let (regions, ifEpoch) = (try reader.regions(), try reader.epoch())
             return .append(regions, try reader.frames(), ifEpoch: ifEpoch)
         case .appendFromOutbox: return .appendFromOutbox(try reader.regions(), try reader.frames())
+        case .appendMoved:
+            return .appendMoved(try reader.region("region"), try reader.frames(), try MoveReceipt(&reader))
         case .wal: return .wal(try WALCommand(&reader))
         case .withContext: return try withContext(&reader)
         case .remove: return try remove(&reader)

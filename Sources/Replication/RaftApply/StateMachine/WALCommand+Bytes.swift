@@ -12,6 +12,7 @@ extension WALCommand {
         var bytes: [UInt8]
         switch self {
         case .start(let nonce): bytes = [0] + [UInt8](bigEndian: nonce)
+        case .stop: bytes = [6]
         case .reset(let expected, let nonce):
             bytes = [1]
             bytes.append(optional: expected) { $0.append(bigEndian: $1) }
@@ -73,6 +74,7 @@ extension WALCommand {
                 through: try reader.flag("through") ? try reader.place() : nil
             )
             self = .report(region, report)
+        case 6: self = .stop
         case let step: throw FormatError("the step \(step) of the write-ahead log is unknown")
         }
     }

@@ -28,7 +28,9 @@ extension Route {
                 Parameter("dropReplaced", .flag, "Discard the dead letters whose key has a newer write."),
                 Parameter("force", .flag, "Retry dead letters even if their key has a newer write."), .epoch,
             ],
-            returns: .json(["region": .region, "retried": .count, "dropped?": .count, "dead": .count])
+            returns: .json([
+                "region": .region, "retried": .count, "dropped?": .count, "orderWarning?": .text, "dead": .count,
+            ])
         ) { api, request in .json(try await DeadLetterRequest(api, request).retry()) },
         .post(
             "/dlq/drop",
@@ -91,8 +93,11 @@ private struct DeadLetterRequest {
             (command) async throws(HoldfastError) in try await target.perform(command, if: context)
         }
         switch outcome {
-        case .done(let retried, let dropped):
-            return try await answer(["retried": retried, "dropped": drops ? dropped.count : nil], store)
+        case .done(let retried, let dropped, let warning):
+            return try await answer(
+                ["retried": retried, "dropped": drops ? dropped : nil, "orderWarning": warning],
+                store
+            )
         case .refused(let refusal): throw BadRequest(refusal.message(region), 409, refusal.code)
         }
     }
@@ -139,7 +144,7 @@ extension DeadLetter {
         .object(
             [
                 ("region", .string(region.rawValue)), ("position", .unsigned(position)),
-                ("cause", .string(cause.rawValue)), ("attempts", .unsigned(UInt64(attempts))),
+                ("cause", .string(causeName)), ("attempts", .unsigned(UInt64(attempts))),
                 ("parkedAtMs", .integer(parkedAt.milliseconds)), ("enqueuedAtMs", .integer(enqueuedAt.milliseconds)),
                 ("reason", .string(reason)),
             ] + write.members(form)

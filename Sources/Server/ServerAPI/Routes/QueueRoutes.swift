@@ -131,7 +131,7 @@ extension Route {
                 Parameter("park", .flag, "Keep the entries as dead letters."),
                 Parameter("reason", .text, "The reason, which the history records."), .epoch,
             ],
-            returns: .json(["region": .region, "removed": .count])
+            returns: .json(["region": .region, "removed": .count, "mayArriveThrough?": .count, "warning?": .text])
         ) { api, request in
             let (query, region) = (request.query, try request.query.region())
             let positions = Set(try query.numbers("position")).sorted()
@@ -143,8 +143,14 @@ extension Route {
                 positions: first...last,
                 cause: LeadCause(by: request.caller, reason: query["reason"] ?? "")
             )
-            let outcome = try await api.perform(.remove(RemovalStep(intent, positions.map { $0...$0 })), request)
-            return .json(.object([("region", region.json), ("removed", try outcome.processed.count.json)]))
+            let step = RemovalStep(intent, positions.map { $0...$0 })
+            let result = try await api.backend.requireTarget().remove(step, if: try query.context())
+            let warning = result.warning(region)
+            let fields: JSONFields = [
+                "region": region, "removed": result.count,
+                "mayArriveThrough": warning == nil ? nil : result.mayArriveThrough, "warning": warning,
+            ]
+            return .json(fields.json)
         },
         .get(
             "/limits",

@@ -5,7 +5,8 @@ public import ReplayFormat
 public struct DeadLetter: Sendable, Hashable {
     /// The reason why a write became a dead letter.
     public enum Cause: String, Sendable, Hashable {
-        /// The region rejected the write as many times as the replay settings allow.
+        /// The region rejected the write as many times as the replay settings allow, unless
+        /// ``DeadLetter/isParkedByOperator`` is true.
         case attempts
         /// An earlier write of the same key had become a dead letter.
         case key
@@ -27,6 +28,20 @@ public struct DeadLetter: Sendable, Hashable {
     public var enqueuedAt: Timestamp
     /// The write itself.
     public var write: OutstandingWrite
+
+    /// Whether an operator set the write aside, with `holdfast park` or `POST /remove`.
+    public var isParkedByOperator: Bool { cause == .attempts && attempts == 0 && reason.hasPrefix(Self.parkedBy) }
+
+    /// The cause as the tool and the HTTP API print it.
+    ///
+    /// `operator` is not a case of ``Cause``, because that would break programs that switch over it.
+    package var causeName: String { isParkedByOperator ? "operator" : cause.rawValue }
+
+    private static let parkedBy = "parked by "
+
+    static func reason(parkedBy cause: LeadCause) -> String {
+        parkedBy + cause.caller + (cause.reason.isEmpty ? "" : ": \(cause.reason)")
+    }
 
     init(_ region: RegionID, _ position: UInt64, _ row: DeadRow) {
         self.region = region

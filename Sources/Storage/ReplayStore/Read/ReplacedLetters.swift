@@ -13,9 +13,13 @@ extension StoreReading {
         var newer = NewerWrites()
         try await eachLetter(of: region, selection) { newer.look(for: $0.key) }
         guard newer.hasKeys else { return [] }
-        try await eachQueued(for: region) { newer.note($0) }
+        try await eachQueued(for: region) { newer.note($0.key, $0.identity, order: $0.position) }
         var replaced: Set<UInt64> = []
-        try await eachLetter(of: region, selection) { if newer.replaces($0) { replaced.insert($0.position) } }
+        try await eachLetter(of: region, selection) { letter in
+            if newer.replaces(letter.key, letter.identity, order: letter.position) { replaced.insert(letter.position) }
+            // A write that was retried and rejected again comes after the newer dead letters of its key.
+            newer.note(letter.key, letter.identity, order: letter.position)
+        }
         return replaced
     }
 
@@ -95,33 +99,5 @@ private struct Step: Sendable {
     mutating func stop(at position: UInt64) -> Bool {
         next = position
         return false
-    }
-}
-
-/// Tracks the newest queued write for each key that belongs to a selected dead letter.
-private struct NewerWrites {
-    /// For each key and origin, the highest incarnation and sequence number among the queued writes, and their highest
-    /// queue position.
-    private var newest: [[UInt8]: [RegionID: (number: SeenRanges.Number, position: UInt64)]] = [:]
-
-    var hasKeys: Bool { !newest.isEmpty }
-
-    mutating func look(for key: [UInt8]) { newest[key] = newest[key] ?? [:] }
-
-    mutating func note(_ write: KeyedWrite) {
-        guard let known = newest[write.key] else { return }
-        let (origin, number) = (write.identity.origin, SeenRanges.Number(write.identity))
-        newest[write.key]?[origin] = (max(number, known[origin]?.number ?? number), write.position)
-    }
-
-    /// Whether the queue has a newer write with the same key as this dead letter.
-    ///
-    /// Writes from the same origin are compared by incarnation and sequence number, and others by their queue
-    /// positions.
-    func replaces(_ letter: KeyedWrite) -> Bool {
-        let identity = letter.identity
-        return newest[letter.key]?.contains { origin, write in
-            origin == identity.origin ? write.number > SeenRanges.Number(identity) : write.position > letter.position
-        } ?? false
     }
 }

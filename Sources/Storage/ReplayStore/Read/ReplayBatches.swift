@@ -225,14 +225,20 @@ extension ReplayStore {
         bytesMax: Int,
         now: @Sendable () -> Timestamp
     ) async throws(HoldfastError) -> Head {
-        if let position {
-            return try await read { [codec] (view) throws(HoldfastError) in
-                try view.head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, codec)
-            }
-        }
+        var last: (queue: UInt32, position: UInt64)?
+        sent.beginRead()
+        defer { sent.endRead(last) }
         while true {
-            let head = try await readOnce(region, entriesMax: entriesMax, bytesMax: bytesMax)
-            guard head.entries.isEmpty, head.isDamaged else { return head }
+            let head: Head
+            if let position {
+                head = try await read { [codec] (view) throws(HoldfastError) in
+                    try view.head(of: region, from: position, entriesMax: entriesMax, bytesMax: bytesMax, codec)
+                }
+            } else {
+                head = try await readOnce(region, entriesMax: entriesMax, bytesMax: bytesMax)
+            }
+            if !head.entries.isEmpty { last = (head.queue, head.entries.lastPosition) }
+            guard position == nil, head.entries.isEmpty, head.isDamaged else { return head }
             // Run a write transaction that quarantines the damaged block. A replica never quarantines blocks, so on a
             // replica this transaction throws, as does the next command that needs the block.
             let time = now()

@@ -36,10 +36,7 @@ package final class AppendCall: Sendable {
     let isSingle: Bool
     /// An upper bound on the bytes that the call occupies in one queue on disk.
     let storedBytesMax: Int
-    /// Whether a write with a known identity is compared with the queued write of that identity.
-    ///
-    /// Otherwise the identity alone decides that the write is a duplicate.
-    let comparesRepeated: Bool
+    let duplicateRule: DuplicateRule
     /// Whether the caller's task was cancelled, possibly before this append was staged for a transaction.
     let isCancelled = Atomic(false)
 
@@ -70,7 +67,7 @@ package final class AppendCall: Sendable {
         precondition(writes.isEmpty || new.isEmpty, "a call has writes with identities, or without, but not both")
         self.new = new
         (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
-        (self.waits, self.behind, comparesRepeated) = (waits, behind, true)
+        (self.waits, self.behind, duplicateRule) = (waits, behind, .comparedIfHeld)
         let hasOneWrite = writes.count + new.count == 1 && regions.count == 1
         isSingle = hasOneWrite && behind == nil
         if new.isEmpty {
@@ -116,7 +113,7 @@ package final class AppendCall: Sendable {
         ifEpoch: UInt64?,
         enqueuedAt: Timestamp,
         codec: FrameCodec,
-        comparesRepeated: Bool = true
+        duplicateRule: DuplicateRule = .comparedIfHeld
     ) throws(HoldfastError) {
         // Check this before decompressing anything: a small command can expand to a huge size.
         guard frames.reduce(0, { $0 + $1.contentLength }) <= 2 * StoreLimits.callBytesMax else {
@@ -141,7 +138,7 @@ package final class AppendCall: Sendable {
         (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
         (self.frames, new, single, waits, behind) = (prepared, [], [], false, nil)
         (isSingle, storedBytesMax) = (false, Self.storedBytesMax(prepared))
-        self.comparesRepeated = comparesRepeated
+        self.duplicateRule = duplicateRule
     }
 
     /// Refuses a call that names no region, or one of them twice.

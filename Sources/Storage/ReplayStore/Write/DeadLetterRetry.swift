@@ -24,11 +24,15 @@ extension RowReader where Self: ~Copyable {
     ) throws(HoldfastError) -> DeadLetterBatch {
         var chosen = DeadLetterBatch()
         var bytes = 0
-        try scan(.dead(queue)) { (key, value) throws(HoldfastError) in
+        var (start, last) = ([UInt8](), UInt64.max)
+        if case .positions(let positions) = selection {
+            (start, last) = (Key.number(positions.min() ?? 0), positions.max() ?? 0)
+        }
+        try scan(.dead(queue), from: start) { (key, value) throws(HoldfastError) in
             let (position, row) = try format("A dead letter of region '\(region)'") { () throws(FormatError) in
                 try DeadRow.read(key, value, in: .dead(queue))
             }
-            guard position < end else { return false }
+            guard position < end, position <= last else { return false }
             guard selection.matches(position, row.entry.write) else { return true }
             chosen.isLast = chosen.rows.count < DeadLetterBatch.countMax && bytes < DeadLetterBatch.bytesMax
             if chosen.isLast { chosen.rows.append((position, row)) }
@@ -46,6 +50,7 @@ struct DeadLetterRetry: Sendable {
     let frames: [PreparedFrame]
     let now: Timestamp
     let isLast: Bool
+    let need: SpaceNeed
 
     init(
         _ chosen: DeadLetterBatch,
@@ -61,6 +66,13 @@ struct DeadLetterRetry: Sendable {
         let writes = chosen.rows.map(\.row.entry.write)
         let bytes = writes.reduce(0) { $0 + $1.rawBytes }
         frames = PreparedFrame.frames(of: writes, rawBytes: bytes, enqueuedAt: now, codec: codec, level: level)
+        let runs = 1 + zip(positions, positions.dropFirst()).count { $0 + 1 != $1 }
+        // Count only half of the dead letters as freed, because they can share their pages with others.
+        need = SpaceNeed(
+            puts: frames.map(\.storedBytesMax),
+            freedBytes: bytes / 2,
+            copiedBytes: runs * SpaceNeed.leafBytes
+        )
     }
 
     /// The number of bytes that the requeued dead letters will occupy as stored blocks.
@@ -70,6 +82,24 @@ struct DeadLetterRetry: Sendable {
 }
 
 extension ReplayStore {
+    /// Encodes the selected dead letters before the position `end`, as many as fit into one transaction.
+    private func prepareRetry(_ region: RegionID, _ selection: DeadLetterSelection, below end: UInt64, now: Timestamp)
+        async throws(HoldfastError) -> DeadLetterRetry
+    {
+        let (queue, chosen) = try await read { (view) throws(HoldfastError) in
+            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
+            return (row.number, try view.choose(selection, below: end, of: region, queue: row.number))
+        }
+        return DeadLetterRetry(chosen, queue, codec, level: options.compressionLevel, now: now)
+    }
+
+    /// The space that one transaction needs to queue the selected dead letters again.
+    package func spaceNeed(retrying selection: DeadLetterSelection, of region: RegionID, below end: UInt64)
+        async throws(HoldfastError) -> SpaceNeed
+    {
+        try await prepareRetry(region, selection, below: end, now: Timestamp(milliseconds: 0)).need
+    }
+
     /// Queues dead letters again, as many as fit into one transaction.
     ///
     /// Only dead letters before the position `end` are requeued. They get new positions at the end of their queue, and
@@ -83,18 +113,14 @@ extension ReplayStore {
     ) async throws(HoldfastError) -> StoreTransaction.Processed {
         var before: (queue: UInt32, positions: [UInt64])?
         while true {
-            let (queue, chosen) = try await read { (view) throws(HoldfastError) in
-                guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-                return (row.number, try view.choose(selection, below: end, of: region, queue: row.number))
-            }
-            guard !chosen.rows.isEmpty else { return StoreTransaction.Processed(count: 0, isLast: true) }
-            let retry = DeadLetterRetry(chosen, queue, codec, level: options.compressionLevel, now: now)
+            let retry = try await prepareRetry(region, selection, below: end, now: now)
+            guard !retry.positions.isEmpty else { return StoreTransaction.Processed(count: 0, isLast: true) }
+            let queue = retry.queue
             // The scan found these rows again, but the last transaction did not find them by key: the tree's keys are
             // out of order.
             if let before, before == (queue, retry.positions) { throw HoldfastError.unordered(.dead(queue)) }
             before = (queue, retry.positions)
-            let processed = try await transact(adding: retry.frames.map(\.storedBytesMax)) {
-                (transaction) throws(HoldfastError) in
+            let processed = try await transact(needing: retry.need) { (transaction) throws(HoldfastError) in
                 try check(&transaction)
                 return try transaction.retryDead(region, retry)
             }

@@ -162,7 +162,7 @@ package struct PreparedFrame: Sendable {
 
 /// A frame in a replicated log: entries without positions, compressed by the member that proposed them.
 ///
-/// Every replica stores exactly these bytes, because two versions of zstd can compress the same entries differently.
+/// Every replica stores exactly these bytes, so the entries are compressed only once.
 package struct LogFrame: Sendable, Hashable {
     package var isCompressed: Bool
     /// The size of the uncompressed content in bytes.

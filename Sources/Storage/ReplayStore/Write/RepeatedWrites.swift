@@ -1,6 +1,16 @@
 internal import RegionFailover
 internal import ReplayFormat
 
+/// When a write whose identity the queue has accepted before counts as a duplicate.
+package enum DuplicateRule: Sendable {
+    /// Always, as in command version 1.
+    case identity
+    /// Unless it differs from the undelivered write with its identity.
+    case comparedIfHeld
+    /// Only if it equals the undelivered write with its identity. A move needs this, because it then deletes its copy.
+    case held
+}
+
 /// The suspected duplicates in one call, each matched with the undelivered write that has the same identity.
 struct RepeatedWrites {
     /// The original of a suspected duplicate: the queued entry or dead letter that has the same identity.
@@ -121,6 +131,14 @@ extension RepeatedWrites {
                     write.identity,
                     write.index,
                     floor: queue.seen(of: write.identity.origin)?.ranges.floor
+                )
+            } else if call.duplicateRule == .held {
+                return HoldfastError(
+                    code: .illegalTransition,
+                    message:
+                        "The queue of region '\(queue.region)' has accepted write \(write.identity.sequence) of "
+                        + "'\(write.identity.origin)' before and no longer holds it, so it cannot compare the two.",
+                    region: queue.region
                 )
             }
         }

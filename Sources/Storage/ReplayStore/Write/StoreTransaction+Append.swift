@@ -228,7 +228,7 @@ extension StoreTransaction {
                 let isSeen = seen.contains(number)
                 guard isSeen || seen.isForgotten(number) else { continue }
                 let identity = WriteIdentity(origin: run.origin, incarnation: run.incarnation, sequence: sequence)
-                if call.comparesRepeated {
+                if call.duplicateRule != .identity {
                     repeated = repeated ?? RepeatedWrites(call)
                     repeated?.add(identity, at: index, isForgotten: !isSeen)
                 } else if !isSeen {

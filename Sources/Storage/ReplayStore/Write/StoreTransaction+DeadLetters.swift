@@ -169,8 +169,7 @@ extension StoreTransaction {
 
     /// Queues dead letters before the position `end` again, as many as fit into one transaction.
     ///
-    /// This is for a command of a replicated log. The frames are stored uncompressed, since compressing the same
-    /// entries can give different bytes on each replica.
+    /// This is for a command of a replicated log, whose frames cannot be encoded before the transaction.
     package mutating func retryDead(
         _ region: RegionID,
         _ selection: DeadLetterSelection,
@@ -180,7 +179,13 @@ extension StoreTransaction {
         let queue = try queue(region)
         let chosen = try choose(selection, below: end, of: region, queue: queue.row.number)
         guard !chosen.rows.isEmpty else { return Processed(count: 0, isLast: true) }
-        let retry = DeadLetterRetry(chosen, queue.row.number, core.codec, level: 0, now: now)
+        let retry = DeadLetterRetry(
+            chosen,
+            queue.row.number,
+            core.codec,
+            level: core.options.compressionLevel,
+            now: now
+        )
         // The scan has just found these dead letters. If a search by key does not find one, the tree is out of order.
         guard let processed = try retryDead(region, retry) else {
             throw HoldfastError.unordered(.dead(queue.row.number))

@@ -55,10 +55,13 @@ extension StoreTransaction {
     }
 
     /// Removes all entries up to `position`, which the region has received.
+    ///
+    /// `reportsReplay`: Whether they count towards the `replayed` event that is recorded when the queue is empty.
     package mutating func acknowledge(
         _ region: RegionID,
         through position: UInt64,
         of batch: SentBatch? = nil,
+        reportsReplay: Bool = true,
         now: Timestamp
     ) throws(HoldfastError) -> AcknowledgeReceipt {
         if let batch { try checkQueue(batch.queue, of: region) }
@@ -72,7 +75,7 @@ extension StoreTransaction {
         }
         let acknowledged = queue.row.counters.acknowledged &- before.counters.acknowledged
         if acknowledged > 0 {
-            queue.row.acknowledgedSinceEmpty &+= acknowledged
+            if reportsReplay { queue.row.acknowledgedSinceEmpty &+= acknowledged }
             change(queue)
             events += try noteEmpty(queue, now: now)
             queue.tally.acknowledged += acknowledged

@@ -25,46 +25,11 @@ package struct RemovalStep: Sendable, Hashable {
         (self.intent, self.positions) = (intent, positions)
     }
 
-    fileprivate var isValid: Bool {
+    var isValid: Bool {
         let isAscending = zip(positions, positions.dropFirst()).allSatisfy { $0.upperBound < $1.lowerBound }
         let count = positions.reduce(0) { $0 + min($1.upperBound - $1.lowerBound, Self.positionsMax) + 1 }
         return isAscending && positions.count <= Self.rangesMax
             && (intent.action == .move || count <= Self.positionsMax)
-    }
-}
-
-/// The planned changes of one removal step, computed before anything is modified so that it can still be rejected.
-private struct Cut {
-    struct Piece {
-        var header: BlockHeader
-        var frame: [UInt8]
-    }
-
-    struct Gap {
-        var positions: ClosedRange<UInt64>
-        var rawBytes: UInt64
-        /// The queue's running digest after the last removed entry, with which the digest chain resumes.
-        var anchor: Hash128
-    }
-
-    var blocks: [(position: UInt64, storedBytes: UInt64, pieces: [Piece])] = []
-    var gaps: [Gap] = []
-    /// The removed entries, whose keys and values are kept only if they become dead letters.
-    var entries: [QueueEntry] = []
-    var rawBytes: UInt64 = 0
-
-    mutating func remove(_ entry: QueueEntry, chainAfter: Hash128, keepsValue: Bool) {
-        let (position, bytes) = (entry.position, UInt64(entry.write.rawBytes))
-        var gap = Gap(positions: position...position, rawBytes: bytes, anchor: chainAfter)
-        if let last = gaps.last, last.positions.upperBound + 1 == position {
-            (gap.positions, gap.rawBytes) = (last.positions.lowerBound...position, last.rawBytes + bytes)
-            gaps.removeLast()
-        }
-        gaps.append(gap)
-        rawBytes += bytes
-        var kept = entry
-        if !keepsValue { (kept.write.key, kept.write.value) = ([], []) }
-        entries.append(kept)
     }
 }
 
@@ -85,7 +50,7 @@ extension StoreTransaction {
         try storeSingles(queue)
         if let last = step.positions.last { try checkQueued(last.upperBound, queue, "Nothing was removed.") }
         let count = intent.action == .move ? try move(step, queue, now: now) : try cut(step, queue, now: now)
-        // A move step without positions is recorded too. It marks the start of the move, which can then be resumed.
+        // A move step without positions is recorded too, because the tool of release 1.0.0 resumes a move from it.
         guard count > 0 || step.positions.isEmpty && intent.action == .move else { return 0 }
         core.changesKept.add(Removal(intent, at: now, nextEvent: core.nextEvent, entries: count))
         core.keptChanged = true
@@ -93,6 +58,18 @@ extension StoreTransaction {
         _ = try noteEmpty(queue, now: now)
         FaultPoint.reach(.removal)
         return count
+    }
+
+    /// Queues the writes that a move has taken from another queue, and stores the receipt for them.
+    package mutating func append(_ call: AppendCall, moved receipt: MoveReceipt) throws(HoldfastError)
+        -> [AppendReceipt]
+    {
+        for region in call.regions { try checkQueue(receipt.queue, of: region) }
+        let receipts = try append(call)
+        core.changesKept.add(receipt)
+        core.keptChanged = true
+        touch()
+        return receipts
     }
 
     private mutating func move(_ step: RemovalStep, _ queue: QueueState, now: Timestamp) throws(HoldfastError) -> UInt64
@@ -149,7 +126,7 @@ extension StoreTransaction {
         return count
     }
 
-    private mutating func replaceBlocks(_ cut: Cut, of queue: QueueState) throws(HoldfastError) {
+    private mutating func replaceBlocks(_ cut: RemovalPlan, of queue: QueueState) throws(HoldfastError) {
         let table = Table.queue(queue.row.number)
         // Clear the caches of the old blocks. Merging the cached small blocks would restore the removed entries.
         queue.smallBlocks.removeAll()
@@ -173,7 +150,7 @@ extension StoreTransaction {
     private mutating func park(_ entries: [QueueEntry], of queue: QueueState, by cause: LeadCause, now: Timestamp)
         throws(HoldfastError)
     {
-        let reason = "parked by \(cause.caller)" + (cause.reason.isEmpty ? "" : ": \(cause.reason)")
+        let reason = DeadLetter.reason(parkedBy: cause)
         for entry in entries {
             let content = FrameContent.Entry(write: entry.write, enqueuedAt: entry.enqueuedAt)
             let row = DeadRow(cause: .attempts, attempts: 0, parkedAt: now, reason: reason, entry: content)
@@ -183,61 +160,21 @@ extension StoreTransaction {
 
     // MARK: Planning
 
-    private func plan(_ step: RemovalStep, _ queue: QueueState) throws(HoldfastError) -> Cut {
-        var cut = Cut()
-        var ranges = step.positions[...]
-        let parks = step.intent.action == .park
-        try forEachBlock(of: queue.row, overlapping: step.positions) { (stored) throws(HoldfastError) in
-            let (block, entries) = try decode(stored, of: queue)
-            var (chain, run, pieces) = (Chain(block.header.chainBefore), [QueueEntry](), [Cut.Piece]())
-            var chainBeforeRun = chain.digest
-            let removedBefore = cut.entries.count
-            for entry in entries {
-                chain.add(entry.write, enqueuedAt: entry.enqueuedAt)
-                while let range = ranges.first, range.upperBound < entry.position { ranges.removeFirst() }
-                let isQueued = entry.position >= queue.row.headPosition
-                if isQueued, ranges.first?.contains(entry.position) != true {
-                    run.append(entry)
-                    continue
-                }
-                if !run.isEmpty { pieces.append(piece(of: run, after: chainBeforeRun, queue)) }
-                (run, chainBeforeRun) = ([], chain.digest)
-                if isQueued { cut.remove(entry, chainAfter: chain.digest, keepsValue: parks) }
-            }
-            guard cut.entries.count > removedBefore else { return }
-            if !run.isEmpty { pieces.append(piece(of: run, after: chainBeforeRun, queue)) }
-            cut.blocks.append((block.header.firstPosition, block.storedBytes, pieces))
-            guard parks, cut.rawBytes > RemovalStep.parkedBytesMax else { return }
-            throw .invalid(field: "positions", "A request can park at most 64 MiB of entries. Nothing was removed.")
+    private func plan(_ step: RemovalStep, _ queue: QueueState) throws(HoldfastError) -> RemovalPlan {
+        let cut: RemovalPlan
+        do throws(HoldfastError) {
+            cut = try plan(step, queue.row, core.codec, level: core.options.compressionLevel)
+        } catch {
+            if core.isReplicated, error.code == .damaged { try checkNoRepair(nil, at: nil, queue) }
+            throw error
         }
         if core.isReplicated { try checkNoneIsMissing(step, cut, queue) }
         return cut
     }
 
-    private func piece(of run: [QueueEntry], after chainBefore: Hash128, _ queue: QueueState) -> Cut.Piece {
-        // Replicas do not compress, since two versions of zstd can give different bytes.
-        let level = core.isReplicated ? 0 : core.options.compressionLevel
-        let entries = run.map { FrameContent.Entry(write: $0.write, enqueuedAt: $0.enqueuedAt) }
-        let frame = PreparedFrame(entries, codec: core.codec, level: level)
-        var chain = chainBefore
-        let header = frame.header(store: storeID, queue: queue.row.number, at: run[0].position, chain: &chain)
-        return Cut.Piece(header: header, frame: frame.bytes)
-    }
-
-    private func decode(_ stored: borrowing StoredBlock, of queue: QueueState) throws(HoldfastError)
-        -> (VerifiedBlock, [QueueEntry])
-    {
-        do throws(FormatError) {
-            let block = try stored.verified()
-            return (block, try block.entries(core.codec))
-        } catch {
-            if core.isReplicated { try checkNoRepair(nil, at: nil, queue) }
-            throw HoldfastError(error, in: "A selected block of region '\(queue.region)'")
-        }
-    }
-
     /// Fails with `needsSnapshot` if damage has cost this replica an entry that the other replicas will remove.
-    private func checkNoneIsMissing(_ step: RemovalStep, _ cut: Cut, _ queue: QueueState) throws(HoldfastError) {
+    private func checkNoneIsMissing(_ step: RemovalStep, _ cut: RemovalPlan, _ queue: QueueState) throws(HoldfastError)
+    {
         let found = Set(cut.entries.map(\.position))
         let missing = step.positions.joined().filter { $0 >= queue.row.headPosition && !found.contains($0) }
         guard !missing.isEmpty else { return }
@@ -261,48 +198,6 @@ extension StoreTransaction {
             throw error
         }
         return found
-    }
-}
-
-extension RowReader where Self: ~Copyable {
-    /// Calls `body` once with each block that can hold a queued entry at one of `positions`, in order.
-    func forEachBlock(
-        of row: RegionRow,
-        overlapping positions: [ClosedRange<UInt64>],
-        _ body: (borrowing StoredBlock) throws(HoldfastError) -> Void
-    ) throws(HoldfastError) {
-        // All blocks before this key have been handled.
-        var next: UInt64 = 0
-        for range in positions where range.upperBound >= row.headPosition {
-            let first = max(range.lowerBound, row.headPosition)
-            let earliest = max(next, first - min(first, UInt64(FrameContent.entriesMax)))
-            try forEachBlock(of: row.number, from: earliest) { (block) throws(HoldfastError) in
-                let position = try block.position()
-                guard position <= range.upperBound else { return false }
-                if (try? block.header())?.lastPosition ?? .max >= first { try body(block) }
-                next = position + 1
-                return true
-            }
-        }
-    }
-}
-
-extension StoreView {
-    /// Returns an upper bound in bytes for each large value that a removal step writes, so that disk space can be
-    /// reserved before it starts.
-    package func puts(of step: RemovalStep) throws(HoldfastError) -> [Int] {
-        guard step.isValid, step.intent.action != .move, let row = try regionRow(step.intent.region) else { return [] }
-        var puts = Array(repeating: 512, count: step.positions.count)
-        try forEachBlock(of: row, overlapping: step.positions) { (block) throws(HoldfastError) in
-            guard let header = try? block.header() else { return }
-            let positions = header.firstPosition...header.lastPosition
-            if step.intent.action == .park {
-                puts.append(header.contentLength + header.entries * DeadRow.bytesMax(rawBytes: 0))
-            }
-            let isGone = step.positions.contains { positions.clamped(to: $0) == positions }
-            if !isGone { puts.append(header.contentLength + header.entries * PreparedFrame.blockOverhead(1)) }
-        }
-        return puts
     }
 }
 

@@ -37,6 +37,14 @@ extension StoreTransaction {
         if !core.superblock.hasWAL { (core.superblock.hasWAL, core.superblockChanged) = (true, true) }
     }
 
+    /// Deletes the state of the write-ahead log, so that the store accepts plain appends again.
+    package mutating func removeWAL() throws(HoldfastError) {
+        try delete(WALState.key, in: .controller)
+        (core.superblock.hasWAL, core.superblockChanged) = (false, true)
+        // Wake the replays, which are probing the databases.
+        for region in regions { change(try queue(region)) }
+    }
+
     /// Sets or clears a region's resync mark, and returns the event if that is a change.
     package mutating func setNeedsResync(
         _ isNeeded: Bool,
@@ -76,7 +84,8 @@ extension HoldfastError {
         Self(
             code: .illegalTransition,
             text: "The store uses write-ahead replication, so it accepts writes only from a ReplicatedDatabase. "
-                + "\(ErrorText.nothingQueued). Stop the programs that use an outbox or append directly."
+                + "\(ErrorText.nothingQueued). Stop the programs that use an outbox or append directly. If it was "
+                + "started by mistake, stop the program that started it, and run 'holdfast replication stop'."
         )
     }
 }

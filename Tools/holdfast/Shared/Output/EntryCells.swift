@@ -38,7 +38,7 @@ extension QueueEntry {
 extension DeadLetter {
     func fields(_ form: ValueForm) -> [Field] {
         let own = [
-            Field("region", region), Field("position", position), Field("cause", cause.rawValue).optional(rank: 7),
+            Field("region", region), Field("position", position), Field("cause", causeName).optional(rank: 7),
             Field("attempts", attempts).optional(rank: 8),
             Field("parkedAtMs", parkedAt, as: "parked").optional(rank: 9),
             Field("enqueuedAtMs", enqueuedAt, as: "enqueued").optional(rank: 0), Field("reason", reason),

@@ -1,0 +1,77 @@
+package import RegionFailover
+internal import ReplayFormat
+
+/// The disk space that a command needs to rewrite entries, and the space that it frees.
+///
+/// The size of such a command says nothing about its cost: a few bytes can turn a well-compressed queue into
+/// uncompressed dead letters. The need is therefore computed from a snapshot before the command runs.
+package struct SpaceNeed: Sendable {
+    /// The size of each value that the command writes, in bytes.
+    var puts: [Int] = []
+    var freedBytes = 0
+    /// The size of the B-tree leaves that the commit copies, whose originals become free afterwards.
+    var copiedBytes = 0
+
+    package var writtenBytes: Int { puts.reduce(0, +) }
+    /// Whether the store is larger after the command.
+    package var grows: Bool { writtenBytes > freedBytes }
+
+    static let leafBytes = 4096
+    /// The size of a row of `lost` or `dead` apart from its names, its reason and its write's contents.
+    static let rowOverhead = 96
+}
+
+extension ReplayStore {
+    /// The space that a removal step needs; none if its transaction will refuse it.
+    package func spaceNeed(of step: RemovalStep) async throws(HoldfastError) -> SpaceNeed {
+        guard step.isValid, step.intent.action != .move else { return SpaceNeed() }
+        let (codec, level, intent) = (codec, options.compressionLevel, step.intent)
+        return try await read { (view) throws(HoldfastError) in
+            guard let row = try view.regionRow(intent.region), let plan = try? view.plan(step, row, codec, level: level)
+            else { return SpaceNeed() }
+            var need = SpaceNeed(copiedBytes: min(plan.gaps.count, plan.blocks.count) * SpaceNeed.leafBytes)
+            need.puts = plan.gaps.map { _ in SpaceNeed.rowOverhead + intent.region.rawValue.utf8.count }
+            for block in plan.blocks {
+                need.puts += block.pieces.map { $0.header.blockSize + 8 }
+                need.freedBytes += Int(block.storedBytes)
+            }
+            guard intent.action == .park else { return need }
+            let overhead = SpaceNeed.rowOverhead + DeadLetter.reason(parkedBy: intent.cause).utf8.count
+            need.puts += plan.entries.map { overhead + $0.write.origin.rawValue.utf8.count + $0.write.rawBytes }
+            return need
+        }
+    }
+
+    /// An upper bound on the space that a replay needs to turn rejected entries into dead letters.
+    package func spaceNeed(parking entries: ParkedEntries, of region: RegionID) async throws(HoldfastError) -> SpaceNeed
+    {
+        let overhead = SpaceNeed.rowOverhead + min(entries.reason.utf8.count, DeadRow.reasonMax)
+        return try await read { (view) throws(HoldfastError) in
+            var need = SpaceNeed()
+            guard let row = try view.regionRow(region) else { return need }
+            try view.forEachBlock(of: row, overlapping: [entries.positions]) { (block) throws(HoldfastError) in
+                guard let header = try? block.header() else { return }
+                let count = entries.positions.clamped(to: header.firstPosition...header.lastPosition).count
+                need.puts.append(Int(header.rawBytes) + count * overhead)
+            }
+            return need
+        }
+    }
+
+    /// Like ``transact(adding:isShort:_:)``, but a small transaction that frees space also runs on a full disk.
+    ///
+    /// It then uses the reserve for acknowledgements. The refused first attempt has forced a checkpoint, so the pages
+    /// that earlier transactions freed are reused, and a long series of them does not use up the reserve.
+    package func transact<Value: Sendable>(
+        needing need: SpaceNeed,
+        _ body: @escaping @Sendable (inout StoreTransaction) throws(HoldfastError) -> Value
+    ) async throws(HoldfastError) -> Value {
+        do throws(HoldfastError) {
+            return try await transact(adding: need.puts, body)
+        } catch {
+            let fitsReserve = need.writtenBytes + need.copiedBytes <= SpaceAllocator.reserveBytes(options) / 8
+            guard error.code == .full, !need.grows, fitsReserve else { throw error }
+            return try await transact(body)
+        }
+    }
+}
