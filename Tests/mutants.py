@@ -730,8 +730,8 @@ MUTANTS = [
     (
         "csv: a formula is not escaped",
         TOOL + "Shared/Output/CSV.swift",
-        "guard let first = bytes.first else",
-        "guard !ON, let first = bytes.first else",
+        "guard let first = scalars.first else",
+        "guard !ON, let first = scalars.first else",
         "CSVTests/text",
     ),
     (

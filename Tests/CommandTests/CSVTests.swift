@@ -6,12 +6,16 @@ import Testing
 @Suite("Tables as CSV", .throttled) struct CSVTests {
     @Test("a key or value stays one cell, and a spreadsheet takes it for text") func text() throws {
         let store = try ToolStore()
-        let cells = [
+        var cells = [
             ("=1+1", "'=1+1"), ("@SUM(A1)", "'@SUM(A1)"), (" -2", "' -2"), ("007", "'007"),
             ("2026-12-01", "'2026-12-01"),
             ("TRUE", "'TRUE"), ("'x", "''x"), ("-", "'-"), ("\t=1", "\"'\t=1\""), ("a,\"b\"\nc", "\"a,\"\"b\"\"\nc\""),
-            ("größe:7", "größe:7"),
+            ("größe:7", "größe:7"), ("eu-2", "eu-2"), ("market-1", "market-1"), ("may", "may"), ("a ", "\"a \""),
         ]
+        let converted = [
+            "dec-2026", "Jan 5", "oct/4", "SEPT2", "3. März", "5pm", "€5", "1月2日", "１２", "#N/A", "2026-12-01T04:32:02Z",
+        ]
+        cells += converted.map { ($0, "'" + $0) }
         let lines = try cells.map {
             String(decoding: try JSONEncoder().encode(["key": $0.0, "value": $0.0]), as: UTF8.self)
         }
@@ -19,6 +23,13 @@ import Testing
         let output = try store.run("records", "--values", "utf8", "--format", "csv").output
         #expect(output.hasPrefix("region,position,origin,incarnation,sequence,kind,enqueued,key,value\neu,1,"))
         for (_, cell) in cells { #expect(output.contains("Z,\(cell),\(cell)\n"), "\(cell)") }
+    }
+
+    @Test("an integer is text if a spreadsheet would round it") func longNumbers() throws {
+        let store = try ToolStore()
+        let line = #"{"origin":"us","incarnation":9007199254740993,"sequence":999999999999999,"key":"k","value":"v"}"#
+        try store.run("append", "--region", "eu", input: line)
+        #expect(try store.run("records", "--format", "csv").output.contains(",'9007199254740993,999999999999999,put,2"))
     }
 
     @Test(
