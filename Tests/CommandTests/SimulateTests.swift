@@ -37,8 +37,8 @@ import Testing
 
     @Test("simulate answers the golden scenario as recorded, byte for byte") func golden() throws {
         let outcome = try Tool.run(["simulate"], input: input.joined(separator: "\n\n  \n") + "\n")
-        #expect(outcome.status == 0)
-        #expect(outcome.errorOutput.isEmpty)
+        #expect(outcome.status == 65)
+        #expect(outcome.errorOutput.contains("12 commands were invalid"))
         #expect(outcome.lines.count == output.count)
         for (index, pair) in zip(outcome.lines, output).enumerated() where pair.0 != pair.1 {
             Issue.record("line \(index + 1): \(input[index].prefix(200))\n  answer \(pair.0)\n  golden \(pair.1)")
@@ -65,6 +65,13 @@ import Testing
 
     // MARK: Invalid lines
 
+    @Test("an invalid line fails the run, and a refused command does not") func status() throws {
+        let valid = #"{"do":"configure","local":"us","regions":["us"]}"# + "\n" + #"{"do":"pause","region":"mars"}"#
+        #expect(try Tool.run(["simulate"], input: valid).status == 0)
+        let outcome = try Tool.run(["simulate"], input: valid + "\n" + #"{"do":"#)
+        #expect(outcome.status == 65 && outcome.errorOutput.contains("Line 3"), "\(outcome.errorOutput)")
+    }
+
     @Test("an invalid line changes nothing, not even the time", arguments: 1...4 as ClosedRange<UInt64>)
     func badCommands(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
@@ -81,7 +88,7 @@ import Testing
             lines.append(line)
         }
         let outcome = try Tool.run(["simulate"], input: lines.joined(separator: "\n"))
-        try #require(outcome.status == 0)
+        try #require(outcome.status == 65)
         try #require(outcome.lines.count == lines.count)
         let isGolden = Set(places)
         for (index, answer) in outcome.lines.enumerated() where !isGolden.contains(index) {
@@ -158,7 +165,7 @@ import Testing
         let file = directory.appending("scenario")
         try Data(bytes).write(to: URL(fileURLWithPath: file))
         let outcome = try Tool.run(["simulate", file])
-        #expect(outcome.status == 0, "seed \(seed): \(outcome.errorOutput)")
+        #expect(outcome.status == 65, "seed \(seed): \(outcome.errorOutput)")
         #expect(!outcome.isSignalled, "seed \(seed)")
         #expect(outcome.lines.count == count, "seed \(seed)")
         for line in outcome.lines {
@@ -205,7 +212,7 @@ import Testing
         }
         try lines.fileHandleForWriting.close()
         process.waitUntilExit()
-        #expect(process.terminationStatus == 0)
+        #expect(process.terminationStatus == 65)
     }
 
     @Test("simulate leaves no store behind, and ends when its output is closed") func leavesNothing() throws {
@@ -224,7 +231,7 @@ import Testing
         #expect(closed.terminationReason == .exit)
         #expect(closed.terminationStatus == 0)
         let whole = try Tool.run(["simulate", scenario], environment: ["TMPDIR": temporary])
-        #expect(whole.status == 0)
+        #expect(whole.status == 65)
         #expect(try FileManager.default.contentsOfDirectory(atPath: temporary).isEmpty)
     }
 

@@ -9,6 +9,8 @@ final class ScenarioRun {
     private let time = ManualTime()
     private var directory: TemporaryDirectory?
     private var controller: RegionFailoverController?
+    /// The number of invalid commands so far, and the location and the fault of the first one.
+    private(set) var invalid: (count: UInt64, place: InputPlace, reason: String)?
 
     /// Runs a command, and returns its response.
     ///
@@ -17,6 +19,8 @@ final class ScenarioRun {
         do {
             return .object([("ok", .object(try await carryOut(try ScenarioCommand(object))))])
         } catch let error as BadCommand {
+            invalid = invalid ?? (0, object.place(), error.message)
+            invalid?.count += 1
             return error.json
         } catch let error as Refusal {
             return error.json

@@ -11,8 +11,8 @@ struct Simulate: AsyncParsableCommand {
             command must configure the deployment.
 
             The simulated clock advances only when a command has an atMs field. A refused command produces an error \
-            response, and the run continues. An invalid command changes nothing. The temporary store is created in \
-            TMPDIR (default: /tmp), and removed at the end.
+            response, and the run continues. An invalid command is skipped too, but makes the exit code 65. The \
+            temporary store is created in TMPDIR (default: /tmp), and removed at the end.
 
             Commands: configure heartbeat tick demoteAndPromote readmit switchover append acknowledge drain pause \
             resume clearResync role state pending history epoch.
@@ -48,5 +48,11 @@ struct Simulate: AsyncParsableCommand {
             throw error
         }
         await run.end()
+        guard let (count, place, reason) = run.invalid else { return }
+        throw Failure(
+            .damaged,
+            code: "malformedLine",
+            "\(counted(count, "command was", "commands were")) invalid and skipped. \(place.name): \(reason)"
+        )
     }
 }
