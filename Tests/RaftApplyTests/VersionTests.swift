@@ -113,7 +113,7 @@ import Testing
         await replicas.stopAll()
     }
 
-    @Test("the version decides on every replica which region leads", arguments: [2, 3] as [UInt32])
+    @Test("the version decides which region leads, and the plan names it", arguments: [2, 3] as [UInt32])
     func choice(version: UInt32) async throws {
         let directory = try TemporaryDirectory()
         let machine = try await FailoverStateMachine.open(at: directory.appending("r"), cluster: [1], options: .small)
@@ -141,6 +141,9 @@ import Testing
         try await apply(.configure(configuration, limits: nil, force: false, ifEpoch: nil), at: 1000)
         let now = Timestamp(milliseconds: 1000)
         try await apply(ReplicatedController.command(appending: [write(1)], to: ["eu"], nil, now, 1), at: 1000)
+        _ = try await machine.sync()
+        let plan = try Tool.run(["region", "plan", directory.appending("r"), "--format", "jsonl"]).output
+        #expect(plan.contains(#""successor":"\#(version < 3 ? "eu" : "ap")""#), "\(plan)")
         try await apply(.demoteAndPromote("us", ifEpoch: 1), at: 30_000)
         #expect(machine.machine?.actingPrimary == (version < 3 ? "eu" : "ap"))
         await machine.close()

@@ -127,9 +127,7 @@ extension RegionFailoverController {
     ///
     /// - Throws: ``HoldfastError``, with `closed`, `damaged` or `ioFailed`.
     public func plan() async throws(HoldfastError) -> FailoverPlan {
-        let queues = try await statistics()
-        let hasWAL = try await store.read { $0.superblock.hasWAL }
-        return failover.committed.plan(queues, hasWAL: hasWAL, now: now)
+        try await LocalQueues(self).failoverPlan()
     }
 
     /// Sets `detectorPauseAfterMilliseconds` to `suspectAfterMilliseconds` if it is unset or too small.
@@ -317,25 +315,6 @@ extension FailoverMachine {
             guard error.code == .noSecondaryAvailable else { throw error }
             return events
         }
-    }
-
-    /// Previews a failover, given the statistics of the queues in the same store.
-    ///
-    /// `version` is the command version that a replicated log uses.
-    package func plan(
-        _ queues: [QueueStatistics],
-        hasWAL: Bool,
-        now: Timestamp,
-        version: UInt32 = FailoverCommand.versionMax
-    ) -> FailoverPlan {
-        let known = Dictionary(queues.map { ($0.region, $0) }) { first, _ in first }
-        let pending = known.mapValues { QueueSummary($0, now: now).inDeployment(withWAL: hasWAL) }
-        var plan = plan(pending, comparesAge: version >= FailoverCommand.choosingVersion)
-        for index in plan.regions.indices {
-            guard let queue = known[plan.regions[index].status.region] else { continue }
-            plan.regions[index].lost = queue.dropped &+ queue.lost
-        }
-        return plan
     }
 }
 

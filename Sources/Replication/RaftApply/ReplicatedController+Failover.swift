@@ -126,14 +126,8 @@ extension ReplicatedController {
     ///
     /// - Throws: `HoldfastError` with `notConfigured`, or the errors of ``view(_:)``.
     public func plan(_ consistency: ReadConsistency = .linearizable) async throws(HoldfastError) -> FailoverPlan {
-        let view = try await view(consistency)
-        guard let machine = view.machine else { throw .noDeployment }
-        let hasWAL = try await replica.stateMachine.store.read { $0.superblock.hasWAL }
-        return machine.plan(
-            view.queues,
-            hasWAL: hasWAL,
-            now: replica.clock.now.time,
-            version: replica.stateMachine.version
-        )
+        try await replica.wait(for: consistency)
+        guard replica.stateMachine.machine != nil else { throw .noDeployment }
+        return try await ReplicatedQueues(self).failoverPlan()
     }
 }

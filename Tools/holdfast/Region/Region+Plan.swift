@@ -20,13 +20,7 @@ extension Region {
         @OptionGroup var format: FormatOption
 
         func run() throws {
-            let state = try path.openReader().state()
-            let plan: FailoverPlan
-            do throws(FailoverError) {
-                plan = try state.plan()
-            } catch {
-                throw Failure.damaged(path.store, error.message)
-            }
+            let plan = try path.openReader().withSnapshot { (view) throws(HoldfastError) in try view.failoverPlan() }
             let next = plan.next(path.store)
             guard !format.forObject.isJSON else { return try format.forObject.print(plan.json(next: next)) }
             let printer = ListPrinter(format.forObject)

@@ -53,7 +53,8 @@ struct Region: ParsableCommand {
             let (promotion, missing) = try await argument.withStore { store in
                 let promotion = try await store.execute(command, JSONFields(more.all + [("progress", true.json)]))
                     .promotion
-                return (promotion, promotion.missing(try? await store.state().plan()))
+                let plan = try? await store.read { (view) throws(HoldfastError) in try view.failoverPlan() }
+                return (promotion, promotion.missing(plan))
             }
             let pending = promotion.pending
             let waited = pending.entries > 0 ? ", the oldest for \(durationText(pending.oldestMilliseconds))" : ""

@@ -112,9 +112,7 @@ extension Route {
 extension NodeAPI {
     private func plan(_ consistency: ReadConsistency) async throws(HoldfastError) -> FailoverPlan {
         if let replicated = backend.replicated { return try await replicated.controller.plan(consistency) }
-        let (machine, view) = try await backend.deployment(consistency)
-        let hasWAL = try await backend.requireTarget().read { $0.superblock.hasWAL }
-        return machine.plan(view.queues, hasWAL: hasWAL, now: backend.time)
+        return try await backend.requireTarget().failoverPlan()
     }
 
     /// Returns the failover plan as JSON, with the `curl` command that the operator should run next.

@@ -24,11 +24,6 @@ struct StoreState: Sendable {
         throw .unknownRegion(region).at(path)
     }
 
-    /// What a failover would do now.
-    func plan() throws(FailoverError) -> FailoverPlan {
-        try FailoverMachine(restoring: machine).plan(queues, hasWAL: wal != nil, now: now)
-    }
-
     var regions: [(status: RegionStatus, queue: QueueStatistics)] {
         machine.regions.compactMap { status in
             queues.first { $0.region == status.region }.map { (status, $0) }
@@ -67,15 +62,9 @@ extension StoreReader {
 }
 
 extension StoreView {
-    func machine() throws(HoldfastError) -> FailoverMachine.Snapshot {
-        guard try !hasNoDeployment() else {
-            throw HoldfastError(
-                code: .notConfigured,
-                message: "The replica's log has no deployment yet: nothing has been configured through it."
-            )
-        }
-        let regions = try regionRows().map(\.0)
-        return try MachineRows.load(regions, rows: try machineRows())
+    /// What a failover would do now, by this machine's clock.
+    func failoverPlan() throws(HoldfastError) -> FailoverPlan {
+        try failoverPlan(at: readingTime(try machine().time, superblock.clock))
     }
 }
 

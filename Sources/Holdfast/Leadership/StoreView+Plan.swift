@@ -1,0 +1,64 @@
+package import RegionFailover
+internal import ReplayFormat
+package import ReplayStore
+
+extension StoreView {
+    /// Previews a failover at the time `now`, by the rules with which this store would execute it.
+    ///
+    /// `current`: The failover machine of the process that has the store open, which knows the heartbeats since the
+    /// last commit; nil for the stored one.
+    ///
+    /// - Throws: `notConfigured` or `damaged`.
+    package func failoverPlan(at now: Timestamp, current: FailoverMachine? = nil) throws(HoldfastError) -> FailoverPlan
+    {
+        var queues: [RegionID: QueueStatistics] = [:]
+        for (region, row) in try regionRows() { queues[region] = QueueStatistics(region, row) }
+        let hasWAL = superblock.hasWAL
+        let pending = queues.mapValues { QueueSummary($0, now: now).inDeployment(withWAL: hasWAL) }
+        let machine = if let current { current } else { try restoredMachine() }
+        var plan = machine.plan(pending, comparesAge: try commandVersion() >= FailoverCommand.choosingVersion)
+        for index in plan.regions.indices {
+            guard let queue = queues[plan.regions[index].status.region] else { continue }
+            plan.regions[index].lost = queue.dropped &+ queue.lost
+        }
+        return plan
+    }
+
+    /// The stored state of the failover machine.
+    package func machine() throws(HoldfastError) -> FailoverMachine.Snapshot {
+        guard try !hasNoDeployment() else {
+            throw HoldfastError(
+                code: .notConfigured,
+                message: "The replica's log has no deployment yet: nothing has been configured through it."
+            )
+        }
+        let regions = try regionRows().map(\.0)
+        return try MachineRows.load(regions, rows: try machineRows())
+    }
+
+    private func restoredMachine() throws(HoldfastError) -> FailoverMachine {
+        let snapshot = try machine()
+        do throws(FailoverError) {
+            return try FailoverMachine(restoring: snapshot)
+        } catch {
+            throw HoldfastError(code: .damaged, message: error.message)
+        }
+    }
+
+    /// The command version in use; a replica keeps an older one until the upgrade of its cluster is complete.
+    private func commandVersion() throws(HoldfastError) -> UInt32 {
+        guard superblock.mode != .local else { return FailoverCommand.versionMax }
+        guard let fields = try row(RaftRows.appliedKey, in: .raft) else { return RaftRows.Applied().version }
+        return try format("The applied index") { () throws(FormatError) in
+            try RaftRows.Applied(decoding: fields.span).version
+        }
+    }
+}
+
+extension ControlTarget {
+    /// Previews a failover, based on what this process has applied.
+    package func failoverPlan() async throws(HoldfastError) -> FailoverPlan {
+        let (now, current) = (now, isReplica ? nil : machine)
+        return try await read { (view) throws(HoldfastError) in try view.failoverPlan(at: now, current: current) }
+    }
+}
