@@ -6,6 +6,7 @@ import RegionFailover
 import ReplayStore
 import TestSupport
 import Testing
+import TextFormats
 
 @testable import RaftApply
 
@@ -33,6 +34,46 @@ import Testing
         await engine.end()
         await plug.close()
         return entries.withLock { $0 }
+    }
+
+    @Test("a closed plug refuses every call as closed") func closedCalls() async throws {
+        let plugs = try await Plugs(count: 1)
+        let controller = ReplicatedController(plugs[0])
+        await plugs.end()
+        for consistency in [.linearizable, .local, .index(.max)] as [ReadConsistency] {
+            let error = await #expect(throws: HoldfastError.self) { try await controller.plan(consistency) }
+            #expect(error?.code == .closed, "\(consistency)")
+        }
+        let error = await #expect(throws: HoldfastError.self) { try await plugs.append(1...1) }
+        #expect(error?.code == .closed)
+    }
+
+    @Test("configure sets no limits once its epoch has ended") func staleLimits() async throws {
+        let plugs = try await Plugs(count: 2)
+        let (engine, stateMachine) = (plugs.engine, plugs[0].replica.stateMachine)
+        let (controller, other) = (ReplicatedController(plugs[0]), ReplicatedController(plugs[1]))
+        // Another member fails over between the new configuration and the next proposal.
+        plugs[0].connect { entry in
+            if let machine = stateMachine.machine, machine.configuration.historyCapacity == 77, machine.epoch == 1 {
+                do throws(HoldfastError) {
+                    try await other.demoteAndPromote("us", to: "eu", force: true, ifEpoch: 1)
+                } catch {
+                    guard error.code == .staleEpoch else { throw error }
+                }
+            }
+            try await engine.propose(entry)
+        }
+        let change = try DeploymentChange(
+            .object([("historyCapacity", .unsigned(77)), ("entriesMax", .unsigned(5))]),
+            changing: Replicas.configuration
+        )
+        let error = await #expect(throws: HoldfastError.self) {
+            try await change.perform(on: ReplicatedQueues(controller), ifEpoch: 1)
+        }
+        #expect(error?.code == .staleEpoch && error?.message.contains("configuration was stored") == true)
+        let queues = try await controller.statistics()
+        #expect(queues.allSatisfy { $0.limits.entriesMax != 5 })
+        await plugs.end()
     }
 
     @Test("entries are applied before the plug is connected, and again after a restart") func early() async throws {

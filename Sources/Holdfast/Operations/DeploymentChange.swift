@@ -83,9 +83,20 @@ package struct DeploymentChange: Sendable {
     {
         let command = FailoverCommand.configure(configuration, limits: nil, force: force, ifEpoch: ifEpoch)
         let events = try await target.perform(command, if: FailoverCommand.Context(ifRegions: regionsBefore)).events
+        // A new deployment had no epoch that the caller could have expected.
+        let condition = FailoverCommand.Context(ifEpoch: regionsBefore == nil ? nil : ifEpoch)
         for queue in try await target.store.statistics() {
             let limits = limits(changing: queue.limits)
-            if limits != queue.limits { _ = try await target.perform(.setLimits(queue.region, limits), adding: []) }
+            guard limits != queue.limits else { continue }
+            do throws(HoldfastError) {
+                try await target.perform(.setLimits(queue.region, limits), if: condition)
+            } catch {
+                var partial = error
+                partial.message =
+                    "The configuration was stored, but setting the limits stopped at region '\(queue.region)': "
+                    + error.message
+                throw partial
+            }
         }
         return events
     }

@@ -31,6 +31,7 @@ final class PluggedEngine: ConsensusEngine {
 
     private struct State: Sendable {
         var connection: Connection?
+        var isClosed = false
         var reports: [String: (report: MemberReport, at: Int64)] = [:]
         /// The process that has claimed the leadership last, and when this member learned of it.
         var leader: (process: UInt64, at: Int64)
@@ -65,10 +66,16 @@ final class PluggedEngine: ConsensusEngine {
         state = Lock(State(leader: (0, source.elapsedMilliseconds)))
     }
 
-    func connect(_ connection: Connection) { state.withLock { $0.connection = connection } }
+    func connect(_ connection: Connection) { state.withLock { if !$0.isClosed { $0.connection = connection } } }
 
-    /// Releases the user's closures; later calls fail.
-    func close() { state.withLock { $0.connection = nil } }
+    /// Releases the user's closures; later calls fail with `closed`, and waiting proposals end.
+    func close() {
+        let waiting = state.withLock { state in
+            (state.connection, state.isClosed) = (nil, true)
+            return Array(state.expected.values)
+        }
+        for continuation in waiting { continuation.finish() }
+    }
 
     // MARK: Proposing
 
@@ -89,6 +96,8 @@ final class PluggedEngine: ConsensusEngine {
                 return try await read()
             } catch {
                 guard error.isOutage else { throw error }
+                // A member that has stopped applies no more entries, so no retry could confirm the read.
+                if let failure = stateMachine.failure { throw failure }
                 guard !Task.isCancelled, source.elapsedMilliseconds < end else {
                     throw HoldfastError(code: .logUnavailable, message: "The read was not confirmed. \(error.message)")
                 }
@@ -119,7 +128,8 @@ final class PluggedEngine: ConsensusEngine {
     /// Proposes an entry, and returns its index once the engine has delivered it.
     private func send(_ entry: [UInt8]) async throws(HoldfastError) -> UInt64 {
         guard let connection = state.withLock({ $0.connection }) else {
-            throw Self.error(.logUnavailable, "the plug is not connected to it, or was closed. Call 'connect'")
+            if state.withLock({ $0.isClosed }) { throw stateMachine.failure ?? .plugClosed }
+            throw Self.error(.logUnavailable, "the plug is not connected to it. Call 'connect'")
         }
         let (before, key) = (stateMachine.applied.index, XXH3.hash128(entry.span))
         defer { state.withLock { $0.expected[key] = nil } }

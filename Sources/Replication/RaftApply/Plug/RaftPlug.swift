@@ -197,6 +197,8 @@ public final class RaftPlug: Sendable {
     }
 
     /// Stops this member and closes the state machine; later callbacks do nothing or fail.
+    ///
+    /// Later calls to a controller throw `closed`.
     public func close() async {
         running.cancel()
         await running.value
@@ -208,8 +210,7 @@ public final class RaftPlug: Sendable {
     /// continuation.
     private func pause() async throws(HoldfastError) -> CheckedContinuation<Void, Never> {
         if let pause = await engine.handed.pause() { return pause }
-        throw replica.stateMachine.failure
-            ?? HoldfastError(code: .closed, message: "The plug was closed. Nothing was written or changed.")
+        throw replica.stateMachine.failure ?? .plugClosed
     }
 
     /// Runs `body` on a thread of the plug, while the engine's thread waits.

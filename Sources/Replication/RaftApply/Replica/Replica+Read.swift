@@ -30,6 +30,8 @@ extension Replica {
         if index > stateMachine.applied.index { try checkNotWaitingForSpace() }
         guard await applied.wait(for: index) else {
             if let failure = stateMachine.failure { throw failure }
+            // A plug ends its replica just before it closes the state machine.
+            if case .callbacks = source, !Task.isCancelled { throw .plugClosed }
             throw HoldfastError(
                 code: Task.isCancelled ? .cancelled : .logUnavailable,
                 message: "The read needs index \(index), and this replica has applied \(stateMachine.applied.index)."
