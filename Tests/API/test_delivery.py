@@ -105,6 +105,39 @@ class DeliveryTest(ProgramTest):
         self.assertIn(len(receiver.failed), range(1, 6))
         self.assertGreater(max(batch.size for batch in receiver.accepted), 25_000)
 
+    def test_a_firewall_that_denies_grown_batches_sees_few_of_them(self) -> None:
+        receiver = self.drain(lambda batch: (403 if batch.size > 60_000 else 200, {}))
+        self.assertIn(len(receiver.failed), range(1, 10))
+
+    def test_a_firewall_that_denies_even_the_first_batch_gets_smaller_ones(self) -> None:
+        receiver = self.drain(lambda batch: (406 if batch.size > 1000 else 200, {}), count=300)
+        self.assertIn(len(receiver.failed), range(1, 15))
+
+    def test_a_firewall_that_denies_zstd_gets_plain_batches(self) -> None:
+        receiver = self.drain(lambda batch: (403, {}) if batch.is_compressed else (200, {"Accept-Encoding": "zstd"}))
+        self.assertIn(len(receiver.failed), range(1, 25))
+
+    def test_batches_grow_again_after_an_expired_token(self) -> None:
+        statuses = iter([200] * 3 + [403] * 12)
+        receiver = self.drain(lambda batch: (next(statuses, 200) if batch.positions else 200, {}))
+        self.assertLess(sum(bool(batch.positions) for batch in receiver.accepted), 40)
+
+    def check_that_a_large_write_is_named(self, status: int | None, cause: str) -> None:
+        receiver = self.enterContext(ScriptedReceiver(lambda batch: (status if batch.size > 50_000 else 200, {})))
+        self.addCleanup(receiver.shutdown)
+        self.run_tool("append", self.store, "--region", "eu", stdin=writes([1], value="v" * 99_998) + writes([2]))
+        node = self.local("--region", f"eu={receiver.url}", name="store", wrapper=["env", "no_proxy=*"])
+        for report in (node.problems, lambda: tool("doctor", node.url, "--format", "jsonl").stdout):
+            until(lambda report=report: receiver.url in (text := report()) or "no response" in text)
+            self.assertRegex(report(), f"position 1 has 100000 bytes.*{cause}")
+
+    def test_a_write_that_is_too_large_for_the_timeout_is_named(self) -> None:
+        self.configure("--timeout", "200ms")
+        self.check_that_a_large_write_is_named(None, "--timeout")
+
+    def test_a_write_that_is_too_large_for_a_firewall_is_named(self) -> None:
+        self.check_that_a_large_write_is_named(403, "firewall")
+
     def test_a_receiver_that_fails_above_256_writes_causes_no_dead_letter(self) -> None:
         self.assertTrue(self.drain(lambda batch: (500 if len(batch.positions) > 256 else 200, {})).failed)
 

@@ -12,6 +12,8 @@ extension CurlResponse {
         String(decoding: body.prefix(bytesMax), as: UTF8.self).trimmingWhitespace
     }
 
+    var isWebPage: Bool { headers["content-type"]?.lowercased().contains("html") ?? false }
+
     /// Whether the status is one that a load balancer, gateway or CDN returns when its upstream server is unavailable.
     ///
     /// 421 means that the connection leads to another server, and 499, 598 and 599 that the proxy has given up. Nearly
@@ -29,9 +31,17 @@ extension CurlResponse {
     /// (insufficient storage) and 509 (bandwidth limit exceeded).
     var isTemporaryError: Bool { isGatewayError || [408, 425, 429, 507, 509].contains(status) }
 
+    /// Whether firewalls use this status for a body that is too large, or proxies for one that takes too long.
+    var mayConcernSize: Bool {
+        switch status {
+        case 403, 406, 408, 413, 499, 504, 524, 598: true
+        default: false
+        }
+    }
+
     /// A description of the misconfiguration that this response indicates, such as rejected credentials.
     ///
-    /// Any request would get such a response, whichever writes it contains. The value is nil for all other responses.
+    /// Such a response does not count against any write. The value is nil for all other responses.
     var configurationError: String? {
         switch status {
         case 401...403: "The server rejected the credentials: check the token and the client certificate"
@@ -40,6 +50,7 @@ extension CurlResponse {
             "The server does not accept POST at this URL: check the path and any proxy's routes"
         case 406, 411, 415, 417, 431, 494: "The server rejected the request headers: check them"
         case 426, 497, 505: "The server needs another protocol: check the URL's scheme and port"
+        case 508: "The URL leads into a loop: set it to the receiver that applies the region's writes"
         case 495, 496: "The server needs a valid client certificate"
         // nginx reports its codes 494 to 497 as 400, with these phrases in its error page. The last phrase is that of
         // Go's HTTP server.

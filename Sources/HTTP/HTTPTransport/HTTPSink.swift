@@ -33,7 +33,7 @@ private import Zstd
 /// |---|---|
 /// | 2xx | the batch is acknowledged, so respond with 2xx only once every entry is stored durably |
 /// | 408, 421, 425, 429, 499, 502–504, 507, 509, 520–530, 598, 599, none | it is retried, after any `Retry-After` |
-/// | 401–407, 410, 411, 414, 415, 417, 426, 431, 494–497, 501, 505, 511 | the same; the error names the cause |
+/// | 401–407, 410, 411, 414, 415, 417, 426, 431, 494–497, 501, 505, 508, 511 | the same; the error names the cause |
 /// | 3xx | the redirect is not followed: the replay is paused, and the reason names the other address |
 /// | any other | the region refuses the batch |
 ///
@@ -79,6 +79,8 @@ public struct HTTPSink: ReplayTarget {
     package var values = ValueForm.base64
     /// A file with headers that replace or add to ``headers``; it is read for each request.
     package var headersPath: String?
+    /// The value of `Holdfast-Via`, by which a `holdfast-node` detects a forwarding loop.
+    package var path: DeliveryPath?
     /// The text of ``url`` as the user gave it.
     private var givenURL: String?
 
@@ -132,15 +134,16 @@ public struct HTTPSink: ReplayTarget {
     ///   batch.
     public func send(_ batch: ReplayBatch) async throws {
         // This call sets no timeout, because `ReplayService` cancels a send that takes too long.
-        try checkStatus(try await answer(to: try request("POST", batch, body: batch.jsonLines(values: values))))
+        let response = try await answer(to: try request("POST", batch, body: batch.jsonLines(values: values)), batch)
+        try checkStatus(response, batch)
     }
 
     /// Posts a message of a write-ahead log to the same address as `text/plain`, and returns the body of the response.
     ///
     /// - Throws: The errors of ``send(_:)``.
     public func exchange(_ message: [UInt8], for batch: ReplayBatch?) async throws -> [UInt8] {
-        let response = try await answer(to: try request("POST", batch, type: "text/plain", body: message))
-        try checkStatus(response)
+        let response = try await answer(to: try request("POST", batch, type: "text/plain", body: message), batch)
+        try checkStatus(response, batch)
         return Array(response.text().utf8)
     }
 
@@ -161,6 +164,12 @@ public struct HTTPSink: ReplayTarget {
             guard error.isUnanswered else { throw failure }
         }
         guard try await respondsToOtherMethods(isBehindProxy: (try? result.get()) != nil) else { throw failure }
+    }
+
+    /// Posts an empty batch, and returns whether a `holdfast-node` reports that ``path`` leads into a loop.
+    package func probeFindsLoop() async -> Bool {
+        guard let response = try? await probe(by: "POST").get() else { return false }
+        return response.status == 508 && response.excerpt.contains(DeliveryPath.loopCode)
     }
 
     /// Whether the receiver responds to other HTTP methods, and so is running, although it dropped a `POST` probe.
@@ -204,6 +213,7 @@ public struct HTTPSink: ReplayTarget {
         case "content-length", "holdfast-attempt", "holdfast-probe", "holdfast-stream", "holdfast-after": true
         case "holdfast-epoch": epoch() != nil
         case "holdfast-member": member != nil
+        case "holdfast-via": path != nil
         default: false
         }
     }
@@ -223,19 +233,28 @@ public struct HTTPSink: ReplayTarget {
         if let batch { all["Holdfast-Attempt"] = "\(batch.attempt)" }
         if let epoch = epoch() { all["Holdfast-Epoch"] = "\(epoch)" }
         if let member { all["Holdfast-Member"] = member }
+        if let path { all[DeliveryPath.header] = path.description }
         return try CurlRequest(method, url, as: givenURL, type: type, all, tls, body: body)
     }
 
-    private func answer(to request: CurlRequest) async throws -> CurlResponse {
+    private func answer(to request: CurlRequest, _ batch: ReplayBatch?) async throws -> CurlResponse {
         do {
             return try await CurlClient.send(request)
         } catch {
             try Task.checkCancellation()
-            throw RegionUnavailable(error, from: url)
+            var failure = RegionUnavailable(error, from: url)
+            if error.isSent { failure.description += Self.sizeHint(batch) }
+            throw failure
         }
     }
 
-    private func checkStatus(_ response: CurlResponse) throws {
+    /// A remark for a failure that the size of a single write can cause.
+    private static func sizeHint(_ batch: ReplayBatch?) -> String {
+        batch?.largeWriteNote.map { ". \($0), which may exceed a size or time limit of a firewall or a proxy" } ?? ""
+    }
+
+    private func checkStatus(_ response: CurlResponse, _ batch: ReplayBatch?) throws {
+        let hint = response.mayConcernSize ? Self.sizeHint(batch) : ""
         let quotedBody = response.excerpt.isEmpty ? "" : ": \(response.excerpt)"
         let what = "\(url.shown) answered \(response.status)"
         switch response.status {
@@ -250,12 +269,12 @@ public struct HTTPSink: ReplayTarget {
         case let status where response.isTemporaryError:
             // A 429 signals overload even without `Retry-After`.
             let wait = response.retryAfterMilliseconds ?? (status == 429 ? 0 : nil)
-            throw RegionUnavailable(what + quotedBody, retryAfterMilliseconds: wait)
+            throw RegionUnavailable(what + quotedBody + hint, retryAfterMilliseconds: wait)
         default:
-            guard let cause = response.configurationError else { throw Refused(description: what + quotedBody) }
+            guard let cause = response.configurationError else { throw Refused(description: what + quotedBody + hint) }
             let quoted = response.excerpt.isEmpty ? "" : ". Response\(quotedBody)"
-            var error = RegionUnavailable("\(what). \(cause)\(quoted)", isUnreachable: true)
-            error.retryAfterMilliseconds = response.retryAfterMilliseconds
+            var error = RegionUnavailable("\(what). \(cause)\(hint)\(quoted)", isUnreachable: true)
+            (error.retryAfterMilliseconds, error.isDenied) = (response.retryAfterMilliseconds, true)
             throw error
         }
     }
@@ -267,7 +286,7 @@ public struct HTTPSink: ReplayTarget {
 
 extension HTTPSink: NegotiatingTarget {
     package func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures {
-        let response = try await answer(to: try request(batch, options))
+        let response = try await answer(to: try request(batch, options), batch)
         let features = ReceiverFeatures(headers: response.headers)
         let what = "\(url.shown) answered \(response.status)"
         switch response.status {
@@ -279,7 +298,7 @@ extension HTTPSink: NegotiatingTarget {
             // A receiver that does not announce zstd may have stored the compressed body without decoding it, so its
             // 2xx status must not count as a delivery.
             throw BatchDeclined(.encoding, "\(what) to a compressed batch, but without 'Accept-Encoding: zstd'")
-        default: try checkStatus(response)
+        default: try checkStatus(response, batch)
         }
         return features
     }

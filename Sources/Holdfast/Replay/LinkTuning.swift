@@ -38,6 +38,7 @@ struct LinkTuning: Sendable {
     private var responseMilliseconds: Int64 = 0
     private var acceptsZstd = false
     private var ceiling: Ceiling?
+    var suspectedLimit = SuspectedLimit()
     private var compression = Cooldown()
     private var pipelining = Cooldown()
     /// The number of pipelined batches that the receiver has applied since it last declined one as out of order.
@@ -64,7 +65,10 @@ struct LinkTuning: Sendable {
     var spacingMilliseconds: Int64 { max(5, responseMilliseconds / Int64(window)) }
 
     /// The largest batch size to send, given the receiver's limit on request bodies; nil if no limit is known.
-    func sizeMax(at now: Int64) -> Int? { ceiling.flatMap { now < $0.expiry ? $0.size : nil } }
+    func sizeMax(at now: Int64) -> Int? {
+        guard let ceiling, now < ceiling.expiry else { return suspectedLimit.sizeMax }
+        return min(ceiling.size, suspectedLimit.sizeMax ?? .max)
+    }
 
     /// Chooses the stream and the compression of a batch that is about to be sent.
     ///
@@ -79,7 +83,7 @@ struct LinkTuning: Sendable {
             window = 1
         }
         stream.through = entries.lastPosition
-        let size = Self.size(entries: entries.count, bytes: entries.rawBytes)
+        let size = entries.batchSize
         // Compress a pipelined batch even if it is small. If the receiver is rolled back to a version that does not
         // enforce the order, it then fails to decode the batch, instead of applying it out of order.
         let isWanted = !isPlain && (size >= Self.compressedSizeMin || after != nil)
@@ -134,20 +138,24 @@ struct LinkTuning: Sendable {
             if sent.isGrown { growth.failed(sent.entries, after: milliseconds, at: now) }
         case .unavailable(let unavailable):
             if sent.isGrown, !unavailable.isUnreachable { growth.failed(sent.entries, after: milliseconds, at: now) }
+            // Some firewalls deny every body that they cannot inspect.
+            if sent.options.isCompressed, unavailable.isDenied {
+                compression.begin(afterFailureOf: milliseconds, at: now)
+            }
         case .delivered, .misdirected, .interrupted, .givenBack: break
         }
     }
 }
 
 extension QueueEntries {
-    /// The longest prefix of the entries whose ``LinkTuning/size(entries:bytes:)`` is at most `size`, but at least one
-    /// entry.
+    var batchSize: Int { LinkTuning.size(entries: count, bytes: rawBytes) }
+
+    /// The longest prefix of the entries whose ``batchSize`` is at most `size`, but at least one entry.
     func prefix(size: Int) -> QueueEntries {
         var (fitting, excess) = (Swift.min(1, count), count + 1)
         while excess - fitting > 1 {
             let middle = (fitting + excess) / 2
-            let fits = LinkTuning.size(entries: middle, bytes: prefix(middle).rawBytes) <= size
-            if fits { fitting = middle } else { excess = middle }
+            if prefix(middle).batchSize <= size { fitting = middle } else { excess = middle }
         }
         return prefix(fitting)
     }

@@ -220,7 +220,8 @@ extension RegionReplay {
         _ snapshot: Snapshot,
         _ interruption: (@Sendable () async -> Void)?
     ) async -> Event {
-        let outcome = await send.run(timeout: Int64(snapshot.settings.timeoutMilliseconds), interruption) {
+        let outcome = await send.run(flight.batch, timeout: Int64(snapshot.settings.timeoutMilliseconds), interruption)
+        {
             let features = try await target.send(flight.batch, flight.sent.options)
             flight.result.features.withLock { $0 = features }
         }

@@ -30,7 +30,7 @@ extension RegionReplay {
         let started = begin(batch, &progress)
         let (timeout, interruption) = (Int64(snapshot.settings.timeoutMilliseconds), interruption(&progress))
         let outcome = await queues.withStoreReleased(.send(hasFailed: progress.pace.failures > 0)) {
-            await send.run(timeout: timeout, interruption, body)
+            await send.run(batch, timeout: timeout, interruption, body)
         }
         return Attempt(outcome: outcome, started: started, milliseconds: elapsed - started)
     }
@@ -50,6 +50,7 @@ extension RegionReplay {
             noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
         case .unavailable(let unavailable):
             progress.attempts += 1
+            if unavailable.isDenied { progress.tuning.suspectedLimit.denied(size: batch.entries.batchSize) }
             missed(unavailable, isLate: attempt.milliseconds >= snapshot.settings.timeoutMilliseconds, &progress)
         case .declined(let declined):
             progress.attempts += 1
@@ -121,6 +122,7 @@ extension RegionReplay {
         progress.attempts = 0
         if batch.through <= progress.suspectThrough { progress.acceptsOthers = true }
         progress.wait.succeeded()
+        progress.tuning.suspectedLimit.delivered(size: batch.entries.batchSize)
         isRetryWanted.store(false, ordering: .relaxed)
         clearStoreError()
         progress.pace.succeeded(entries: batch.entries.count, after: milliseconds, at: elapsed)

@@ -1,4 +1,5 @@
-internal import ReplayStore
+internal import ReplayFormat
+package import ReplayStore
 
 /// Runs one send to a region with a timeout, and cancels it when the service ends.
 struct ReplaySend: Sendable {
@@ -47,8 +48,9 @@ struct ReplaySend: Sendable {
     /// Runs `body`, and cancels it after the timeout, after the grace period of a shutdown, or when `interruption`
     /// returns.
     ///
-    /// `body` has ended when this returns.
+    /// `body` has ended when this returns. `batch` is what it sends, for the error message.
     func run(
+        _ batch: ReplayBatch? = nil,
         timeout: Int64,
         _ interruption: (@Sendable () async -> Void)?,
         _ body: @escaping @Sendable () async throws -> Void
@@ -86,7 +88,8 @@ struct ReplaySend: Sendable {
                     // the region.
                     if isStopped, error != nil { return .givenBack }
                     if isInterrupted, error != nil { return .interrupted }
-                    return outcome(error, isLate ? timeout : nil)
+                    if isLate, error != nil { return .unavailable(.timeout(milliseconds: timeout, sending: batch)) }
+                    return outcome(error)
                 }
                 group.cancelAll()
             }
@@ -94,9 +97,8 @@ struct ReplaySend: Sendable {
         }
     }
 
-    private func outcome(_ error: (any Error)?, _ missedTimeout: Int64?) -> Outcome {
+    private func outcome(_ error: (any Error)?) -> Outcome {
         guard let error else { return .delivered }
-        if let missedTimeout { return .unavailable(RegionUnavailable("no response within \(missedTimeout) ms")) }
         if Task.isCancelled || stop.isEnded && error is CancellationError { return .givenBack }
         if let unavailable = error as? RegionUnavailable { return .unavailable(unavailable) }
         if let declined = error as? BatchDeclined { return .declined(declined) }
@@ -107,5 +109,26 @@ struct ReplaySend: Sendable {
     /// Sleeps; returns false if the task was cancelled first.
     private func sleep(_ milliseconds: Int64) async -> Bool {
         (try? await time.sleep(milliseconds: milliseconds)) != nil
+    }
+}
+
+extension RegionUnavailable {
+    /// The error for a send that was cancelled at its timeout.
+    package static func timeout(milliseconds: Int64, sending batch: ReplayBatch?) -> Self {
+        let advice = batch?.largeWriteNote.map {
+            ". \($0); if the link is too slow for that, raise 'region replay --timeout' (timeoutMs)"
+        }
+        return Self("no response within \(milliseconds) ms" + (advice ?? ""))
+    }
+}
+
+extension ReplayBatch {
+    /// The size from which a write may be the cause of a failed send; the strictest firewalls allow bodies of 8 KiB.
+    private static let largeWriteBytes = 4096
+
+    /// A sentence that names the first write if it is large, because no smaller batch can get past it; otherwise nil.
+    package var largeWriteNote: String? {
+        let bytes = entries.prefix(1).rawBytes
+        return bytes < Self.largeWriteBytes ? nil : "The write at position \(first) has \(bytes) bytes"
     }
 }

@@ -30,6 +30,8 @@ public struct RegionUnavailable: Error, Sendable, Hashable, CustomStringConverti
     /// Such a failure does not count as congestion, so the region gets its previous rate as soon as it is back. Set
     /// this only if it is certain: a region that drops a connection or responds late may be overloaded.
     public var isUnreachable = false
+    /// Whether a server has denied the request with a status such as 403, which firewalls also use for its size.
+    package var isDenied = false
 
     /// Creates an error for a region that may be overloaded.
     public init(_ description: String) { self.description = description }

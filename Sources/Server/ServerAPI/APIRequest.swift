@@ -1,3 +1,4 @@
+package import HTTPTransport
 package import Holdfast
 
 /// A request to the HTTP API.
@@ -24,6 +25,8 @@ package struct APIRequest: Sendable {
     /// The complete body.
     package var body: [UInt8]
     package var access = Access.missingToken
+    /// The header `Holdfast-Via`; nil unless the request is a delivery of a queue, or a probe.
+    package var via: DeliveryPath?
 
     /// Creates a request; `target` is the URL's path, followed by its query string if it has one.
     package init(_ method: String, _ target: String, from client: String = "an unknown address", body: [UInt8] = []) {

@@ -1,3 +1,4 @@
+private import HTTPTransport
 internal import Holdfast
 internal import RaftApply
 internal import TextFormats
@@ -6,12 +7,14 @@ internal import TextFormats
 package struct NodeAPI: Sendable {
     let backend: any Backend
     let deliveries: Deliveries
+    let loops: LoopDetector
     let history = QueueHistory()
     /// Returns the current state of the server, for the status.
     let server: @Sendable () -> ServerState
 
     package init(_ backend: any Backend, _ deliveries: Deliveries, server: @escaping @Sendable () -> ServerState) {
         (self.backend, self.deliveries, self.server) = (backend, deliveries, server)
+        loops = LoopDetector(deliveries.receivers)
     }
 
     /// Samples the queues for the charts of the status page until the task is cancelled.
@@ -35,6 +38,10 @@ package struct NodeAPI: Sendable {
         do {
             let route = Route.matching(request)
             try Self.authorize(request, route)
+            // Several routes ignore their body, and the sender would take their status 200 for a delivery.
+            guard request.via == nil || request.path == "/append" else {
+                throw BadRequest("\(request.path) takes no deliveries. Forward them to /append?region=NAME.", 404)
+            }
             guard let route else {
                 let method = request.method == "HEAD" ? "GET" : request.method
                 throw BadRequest("There is no \(method) \(request.path). GET /openapi.json lists the routes.")

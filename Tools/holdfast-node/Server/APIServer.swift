@@ -1,4 +1,5 @@
 #if Server
+import HTTPTransport
 import HTTPTypes
 import Hummingbird
 import HummingbirdCore
@@ -15,6 +16,7 @@ struct APIServer: Sendable {
 
     /// The server closes a connection that has been idle for this long.
     private static let idleTimeout = TimeAmount.seconds(120)
+    private static let via = HTTPField.Name(DeliveryPath.header)
 
     let address: ListenAddress
     /// The event loop of all connections.
@@ -84,6 +86,7 @@ struct APIServer: Sendable {
             request.head.path ?? "",
             from: channel.remoteAddress?.ipAddress ?? "an unknown address"
         )
+        call.via = Self.via.flatMap { request.headers[$0] }.map(DeliveryPath.init(header:))
         defer { bodies.free(call.body.count) }
         var response: Response
         let length = request.headers[.contentLength].flatMap { Int($0) } ?? 0

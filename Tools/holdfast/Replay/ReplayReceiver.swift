@@ -153,12 +153,13 @@ final class ReplayReceiver: Sendable {
             state.withLock { $0.isOutputClosed = true }
             return RegionUnavailable(Self.closedText)
         }
+        let size = batch.largeWriteNote.map { ". \($0)" } ?? ""
         let (isReported, number, failed) = state.withLock { state in
             let (outcome, reason) =
                 switch error {
                 case let unavailable as RegionUnavailable: ("unavailable", unavailable.description)
                 case is CancellationError where state.isEnding: ("killed", "the replay was cancelled")
-                case is CancellationError: ("killed", "it took longer than 'region replay --timeout' allows")
+                case is CancellationError: ("killed", "it took longer than 'region replay --timeout' allows" + size)
                 default: ("refused", "\(error)")
                 }
             if outcome == "refused" { state.tally.refused += 1 } else { state.tally.unavailable += 1 }
@@ -194,7 +195,9 @@ final class ReplayReceiver: Sendable {
         var description: String
     }
 
-    private func sink() throws -> HTTPSink? { try transport.sink { [turns] in turns.epoch } }
+    private func sink() throws -> HTTPSink? {
+        try transport.sink(DeliveryPath().appending(region, of: turns.storeID)) { [turns] in turns.epoch }
+    }
 
     private func run(_ command: String, _ batch: ReplayBatch) async throws {
         var input: [UInt8] = []

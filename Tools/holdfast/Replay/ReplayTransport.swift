@@ -69,10 +69,10 @@ struct ReplayTransport: ParsableArguments {
     }
 
     /// The sink for `--post`; nil where `--exec` is used.
-    func sink(_ epoch: @escaping @Sendable () -> UInt64?) throws -> HTTPSink? {
+    func sink(_ path: DeliveryPath, _ epoch: @escaping @Sendable () -> UInt64?) throws -> HTTPSink? {
         guard let post else { return nil }
         var sink = HTTPSink(try postAddress(post))
-        (sink.epoch, sink.values, sink.headersPath) = (epoch, values.form, headers)
+        (sink.epoch, sink.values, sink.headersPath, sink.path) = (epoch, values.form, headers, path)
         sink.tls = HTTPClientTLS(authorityPath: authority, certificatePath: certificate, privateKeyPath: key)
         let variable = TextFile(System.variable(Self.headersVariable) ?? "")
         sink.headers = try HTTPHeader.parse(variable, from: "the variable \(Self.headersVariable)")
@@ -86,7 +86,7 @@ struct ReplayTransport: ParsableArguments {
     /// overrides.
     func checkFiles() throws -> [String] {
         do {
-            guard let sink = try sink({ 0 }) else { return [] }
+            guard let sink = try sink(DeliveryPath(), { 0 }) else { return [] }
             _ = try sink.tls.read()
             return try sink.readHeaders().keys.filter(sink.sets).sorted()
         } catch let fault as TextFile.Fault {

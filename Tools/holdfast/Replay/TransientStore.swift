@@ -31,6 +31,7 @@ final class TransientStore: ReplayQueues {
     let heartbeats = QueueSignal()
     let board = ConsumerRegistry()
     let region: RegionID
+    let storeID: StoreID
     /// The deployment's regions and its heartbeat timeout, both read once when the replay begins.
     let regions: [RegionID]
     let suspectAfterMilliseconds: Int64
@@ -69,20 +70,17 @@ final class TransientStore: ReplayQueues {
             // If a service has the store open, claim the queue with an empty read, which fails at once if that service
             // delivers to the region itself.
             let epoch = store.isOwn ? nil : try await store.head(of: region, entriesMax: 0, bytesMax: 0).epoch
-            let machine = try await store.state().machine
-            return TransientStore(
-                region,
-                sending,
-                machine.configuration,
-                State(store: store, epoch: epoch ?? machine.epoch)
-            )
+            let stored = try await store.state()
+            return TransientStore(region, sending, stored, State(store: store, epoch: epoch ?? stored.machine.epoch))
         } catch {
             await store.close()
             throw (error as? HoldfastError)?.at(path) ?? error
         }
     }
 
-    private init(_ region: RegionID, _ sending: FileLock?, _ configuration: FailoverConfiguration, _ state: State) {
+    private init(_ region: RegionID, _ sending: FileLock?, _ stored: StoreState, _ state: State) {
+        let configuration = stored.machine.configuration
+        storeID = stored.superblock.store
         (given, self.region, self.sending, self.state) = (state.store.path, region, sending, Lock(state))
         (regions, suspectAfterMilliseconds) = (configuration.regions, configuration.suspectAfterMilliseconds)
     }

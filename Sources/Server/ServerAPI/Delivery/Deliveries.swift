@@ -91,7 +91,7 @@ package final class Deliveries: Sendable {
             return value
         } catch {
             let milliseconds = System.elapsedMilliseconds - begun
-            if let (reason, text) = await judge(error, after: milliseconds, batch.region, store) {
+            if let (reason, text) = await judge(error, after: milliseconds, batch, store) {
                 note(reason, text, batch)
             }
             throw error
@@ -102,7 +102,7 @@ package final class Deliveries: Sendable {
     private func judge(
         _ error: any Error,
         after milliseconds: Int64,
-        _ region: RegionID,
+        _ batch: ReplayBatch,
         _ store: ReplayStore
     ) async -> (Reason, String)? {
         switch error {
@@ -111,9 +111,9 @@ package final class Deliveries: Sendable {
         case is BatchDeclined: return nil
         case is CancellationError:
             // The current task is cancelled and cannot read from the store, so read the send timeout in a new task.
-            let settings = await Task { try? await store.replaySettings(for: region) }.value
+            let settings = await Task { try? await store.replaySettings(for: batch.region) }.value
             guard let most = settings?.timeoutMilliseconds, milliseconds >= Int64(most) else { return nil }
-            return (.timeout, "no response within \(most) ms")
+            return (.timeout, RegionUnavailable.timeout(milliseconds: Int64(most), sending: batch).description)
         default: return (.refused, "\(error)")
         }
     }

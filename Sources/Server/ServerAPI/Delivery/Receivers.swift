@@ -13,7 +13,15 @@ package struct Receiver: Sendable, Equatable {
 
     package init(_ address: HTTPAddress) { self.address = address }
 
-    var sink: HTTPSink {
+    /// Returns a sink whose requests carry the epoch of `target`, the node's name and the queues of `path`.
+    func sink(from target: any ControlTarget, member: String, _ path: DeliveryPath) -> HTTPSink {
+        var named = sink
+        (named.member, named.path) = (member, path)
+        named.epoch = { target.machine?.epoch ?? 0 }
+        return named
+    }
+
+    private var sink: HTTPSink {
         var sink = HTTPSink(address)
         (sink.headers, sink.headersPath, sink.tls) = (headers, headersPath, tls)
         return sink

@@ -55,9 +55,11 @@ package struct RegionReplays: Sendable {
     }
 
     private func send(to region: RegionID, _ receiver: Receiver) async throws {
-        var sink = receiver.sink
-        sink.member = member
-        sink.epoch = { [target] in target.machine?.epoch ?? 0 }
+        let sink = receiver.sink(
+            from: target,
+            member: member,
+            DeliveryPath().appending(region, of: target.store.storeID)
+        )
         do {
             try await ReplayService(
                 target,

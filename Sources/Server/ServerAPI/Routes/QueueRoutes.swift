@@ -23,7 +23,10 @@ extension Route {
         ) { api, request in
             let (known, new) = try writes(in: request.body)
             let (regions, epoch) = (try request.query.regions(), try request.query.number("epoch"))
-            return .json(try await api.backend.requireTarget().append(known, new: new, to: regions, epoch, 0).json)
+            let receipts = try await api.loops.guarding(request.via, to: regions, of: api.backend) {
+                try await api.backend.requireTarget().append(known, new: new, to: regions, epoch, 0)
+            }
+            return .json(receipts.json)
         },
         .get(
             "/batches",

@@ -1,0 +1,88 @@
+"""A node can deliver to the /append of another queue, but never in a circle, which would delete the writes."""
+
+import os
+from unittest import mock
+
+from harness import DEPLOYMENT, Node, ProgramTest, tool, until, writes
+from reverse_proxy import ReverseProxy
+
+
+class ForwardingTest(ProgramTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.enterContext(mock.patch.dict(os.environ, no_proxy="*"))
+
+    def forwarder(self, name: str, path: str = "/append?region=eu") -> tuple[Node, ReverseProxy]:
+        """Starts a node that delivers eu through a proxy, whose upstream the test chooses."""
+        proxy = self.enterContext(ReverseProxy())
+        return self.configured(self.local("--region", f"eu={proxy.url}{path}", name=name)), proxy
+
+    def configured(self, node: Node) -> Node:
+        node.post("/configure", DEPLOYMENT)
+        # Any attempt that is counted against an entry makes it a dead letter.
+        node.post("/replay?region=eu", {"attemptsMax": 1, "exhausted": "park", "backoffBaseMs": 20, "backoffMaxMs": 50})
+        return node
+
+    def assert_keeps_writes(self, node: Node, cause: str) -> None:
+        until(lambda: cause in node.problems() or node.queue("eu")["entries"] < 5)
+        self.assertEqual(node.queue("eu")["entries"], 5)
+
+    def test_writes_do_not_enter_a_loop_and_arrive_once_it_is_opened(self) -> None:
+        for length in (1, 2, 3):
+            with self.subTest(length):
+                ring, receiver = [self.forwarder(f"{length}-{n}") for n in range(length)], self.receiver()
+                for index, (node, _) in enumerate(ring):
+                    ring[index - 1][1].upstream = node.port
+                ring[0][0].post("/append?region=eu", writes(range(1, 6)))
+                self.assert_keeps_writes(ring[0][0], "loop")
+                ring[-1][1].upstream = receiver.server_port
+                until(lambda received=receiver.received: len(received) >= 5)
+                self.assertEqual([key for key, _ in receiver.received], [f"k{n}" for n in range(1, 6)])
+
+    def test_a_loop_that_closes_after_its_nodes_were_checked_loses_nothing(self) -> None:
+        (a, from_a), (b, from_b) = self.forwarder("a"), self.forwarder("b")
+        # Each direction works once while the other one is down.
+        from_b.upstream = a.port
+        b.post("/append?region=eu", writes([9]))
+        until(lambda: b.queue("eu")["entries"] == 0)
+        a.post("/remove?region=eu&position=1")
+        a.post("/pause?region=eu")
+        b.post("/pause?region=eu")
+        a.post("/append?region=eu", writes(range(1, 6)))
+        from_b.upstream, from_a.upstream = None, b.port
+        a.post("/resume?region=eu")
+        until(lambda: a.queue("eu")["entries"] == 0)
+        from_b.upstream = a.port
+        b.post("/resume?region=eu")
+        self.assert_keeps_writes(b, "loop")
+
+    def test_replicas_are_one_deployment(self) -> None:
+        proxy = self.enterContext(ReverseProxy())
+        nodes = [self.replica("--region", f"eu={proxy.url}/append?region=eu", name=name) for name in ("r1", "r2")]
+        self.configured(nodes[0]).post("/append?region=eu", writes(range(1, 6)))
+        for node in nodes:
+            proxy.upstream = node.port
+            until(lambda port=node.port: (port, 508) in proxy.statuses or nodes[0].queue("eu")["entries"] < 5)
+            self.assertEqual(node.queue("eu")["entries"], 5)
+
+    def test_the_tool_does_not_deliver_a_queue_to_itself(self) -> None:
+        node = self.configured(self.local())
+        node.post("/append?region=eu", writes(range(1, 6)))
+        url = f"{node.url}/append?region=ap&region=eu"
+        outcome = tool("replay", node.directory, "--region", "eu", "--once", "--give-up-after", "1s", "--post", url)
+        self.assertNotEqual(outcome.returncode, 0)
+        self.assertEqual((node.queue("eu")["entries"], node.queue("ap")["entries"]), (5, 0))
+
+    def test_a_route_that_ignores_its_body_takes_no_delivery(self) -> None:
+        node, proxy = self.forwarder("a", "/heartbeat?region=eu")
+        proxy.upstream = node.port
+        node.post("/append?region=eu", writes(range(1, 6)))
+        self.assert_keeps_writes(node, "takes no deliveries")
+
+    def test_forwarding_to_another_queue_works_also_for_duplicates(self) -> None:
+        node, proxy = self.forwarder("a", "/append?region=ap")
+        proxy.upstream = node.port
+        node.post("/append?region=ap", writes([1, 2]))
+        node.post("/append?region=eu", writes(range(1, 6)))
+        until(lambda: node.queue("eu")["entries"] == 0)
+        self.assertEqual(node.queue("ap")["entries"], 5)
