@@ -21,6 +21,36 @@ import TextFormats
         return rows
     }
 
+    @Test("cached rows never differ from the stored ones, however the queue changes") func cache() async throws {
+        let node = try await LocalAPI()
+        let target = try node.target
+        let table = Table.queue(try await target.store.statistics(of: "eu").queue)
+        var (random, cache, omitted) = (SplitMix64(seed: 7), RowCache(), 0)
+        for round in 0..<40 as Range<UInt64> {
+            let writes = (3 * round + 1...3 * round + 3).map { Noise.write($0, 5000) }
+            _ = try await target.append(writes, new: [], to: ["eu"], nil, 0)
+            let position = UInt64.random(in: 1...3 * round + 3, using: &random)
+            try await node.must("POST", "/remove?region=eu&position=\(position)")
+            let ranges = [true, true, false].map { hasValues in
+                let start = Key.number(UInt64.random(in: 0...3 * round, using: &random))
+                let bytes = Int.random(in: 0...300_000, using: &random)
+                return RowExcerpt.Range(table, start: start, bytes: bytes, hasValues: hasValues)
+            }
+            let request = RowExcerpt.Request(ranges)
+            let files = try StoreReader.open(node.directory.appending("store"))
+            func fetch(_ request: RowExcerpt.Request) throws(HoldfastError) -> RowExcerpt {
+                let excerpt = try files.withSnapshot { (view) throws(HoldfastError) in try view.excerpt(request) }
+                omitted += excerpt.unchanged.count
+                return excerpt
+            }
+            let cached = try cache.read(request, fetch: fetch)
+            let isSame = try cached.members.json.text == fetch(request).members.json.text
+            #expect(isSame, "round \(round)")
+        }
+        #expect(omitted > 40)
+        await node.backend.close()
+    }
+
     @Test("each read has the same result as on the files, and sees one commit while the queue changes") func same()
         async throws
     {

@@ -7,28 +7,42 @@ internal import TextFormats
 
 /// Reads and changes the store of a `holdfast-node` through its HTTP API; each call blocks until the response.
 package struct NodeClient: Sendable {
+    /// The name of the limit in the error `tooLarge` if a proxy has refused the size of a request.
+    package static let proxyLimit = "proxyBodyBytes"
     /// The size limit of a response, which has room for the largest `RowExcerpt` plus one row, encoded in base64.
     private static let responseBytesMax = 4 * RowExcerpt.bytesMax
 
+    /// The rows that each node has sent; a command creates several clients, and they share these.
+    private static let caches = Lock<[String: RowCache]>([:])
+
     private let base: String
+    private let errors: NodeErrors
     private let headers: [String: String]
     private let tls: HTTPClientTLS
 
     /// Creates a client for the API at `address`, the base URL to which each route's path is appended.
     package init(_ address: HTTPAddress, token: String?, _ tls: HTTPClientTLS) {
         base = String(address.text.reversed().drop { $0 == "/" }.reversed())
+        errors = NodeErrors(base, address.url)
         (headers, self.tls) = (token.map { ["Authorization": "Bearer \($0)"] } ?? [:], tls)
     }
 
     /// Fetches raw table rows as of the store's last commit, and a description of the process that has the store open.
     package func read(_ request: RowExcerpt.Request) throws(HoldfastError) -> (excerpt: RowExcerpt, owner: String?) {
-        let body = try post("/read", request.json.text, seconds: 60, isChange: false)
-        do throws(JSONError) {
-            let members = JSONFields(json: try JSON(parsing: body)) ?? [:]
-            return (try RowExcerpt(members), try members.optional("openedBy"))
-        } catch {
-            throw notANode(error.description)
+        var cache = Self.caches.withLock { $0.removeValue(forKey: base) } ?? RowCache()
+        defer { Self.caches.withLock { [cache] in $0[base] = cache } }
+        var owner: String?
+        let excerpt = try cache.read(request) { (request) throws(HoldfastError) in
+            let body = try post("/read", request.json.text, seconds: 60, isChange: false)
+            do throws(JSONError) {
+                let members = JSONFields(json: try JSON(parsing: body)) ?? [:]
+                owner = try members.optional("openedBy")
+                return try RowExcerpt(members)
+            } catch {
+                throw errors.unreadable(error.description)
+            }
         }
+        return (excerpt, owner)
     }
 
     /// Executes a request of the control protocol; `milliseconds` limits the wait for the response, unless it is
@@ -40,7 +54,7 @@ package struct NodeClient: Sendable {
         let isChange = ControlOperation.all[request.kind]?.role != .read
         let body = try post("/control", request.linked, seconds: seconds, isChange: isChange)
         guard let response = try? ControlMessage(decoding: body[...]) else {
-            throw notANode("it is not a control message")
+            throw errors.unreadable("it is not a control message")
         }
         guard response.kind == "ok" else { throw try response.read(HoldfastError.init) }
         return response
@@ -89,11 +103,11 @@ package struct NodeClient: Sendable {
         request.needsNewConnection = isChange
         request.download = download
         switch Self.send(request) {
-        case .failure(let error): throw noResponseError(error.reason, isInDoubt: isChange && error.isSent)
+        case .failure(let error): throw errors.noResponse(error.reason, isInDoubt: isChange && error.isSent)
         case .success(let response) where response.isBroken:
-            throw noResponseError("the response was cut off", isInDoubt: isChange)
-        case .success(let response) where response.status == 200: return response.body
-        case .success(let response): throw refusal(response, isChange: isChange)
+            throw errors.noResponse("the response was cut off", isInDoubt: isChange)
+        case .success(let response) where response.status == 200 && !response.isWebPage: return response.body
+        case .success(let response): throw errors.refusal(response, requestBytes: body.count, isChange: isChange)
         }
     }
 
@@ -121,45 +135,4 @@ package struct NodeClient: Sendable {
         let queue = DispatchQueue(label: "holdfast.node-client")
         return HandedExecutor { queue.async(execute: $0) }
     }()
-
-    // MARK: Errors
-
-    private func refusal(_ response: CurlResponse, isChange: Bool) -> HoldfastError {
-        let error = (try? JSON(parsing: response.body)).flatMap(JSONFields.init(json:)).flatMap {
-            try? $0.optional("error", JSONFields.self)
-        }
-        let message = (try? error?.required("message", String.self)) ?? response.excerpt
-        if [401, 403].contains(response.status) {
-            return HoldfastError(
-                code: .notPermitted,
-                message: "The node rejected the request: \(message) Set HOLDFAST_TOKEN to one of its tokens."
-            )
-        }
-        guard let error, let known = try? HoldfastError(error) else {
-            let reason = "the status \(response.status)" + (response.configurationError.map { ". \($0)" } ?? "")
-            return response.isTemporaryError
-                ? noResponseError("a proxy returned \(reason)", isInDoubt: isChange) : notANode("it has \(reason)")
-        }
-        return message.hasPrefix("There is no POST") ? notANode("it lacks the routes that this tool needs") : known
-    }
-
-    private func noResponseError(_ reason: String, isInDoubt: Bool) -> HoldfastError {
-        let effect =
-            isInDoubt
-            ? "The outcome is unknown: check the state before you repeat the command."
-            : "Nothing was changed. Check the URL and whether the node is running, or use another replica."
-        return HoldfastError(
-            code: isInDoubt ? .outcomeUnknown : .closed,
-            message: "\(base) does not respond: \(reason). \(effect)"
-        )
-    }
-
-    private func notANode(_ reason: String) -> HoldfastError {
-        HoldfastError(
-            code: .unknownCommand,
-            message:
-                "The response of \(base) is not that of a current holdfast-node: \(reason). Check the URL, or update "
-                + "the node."
-        )
-    }
 }

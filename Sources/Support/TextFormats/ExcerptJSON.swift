@@ -22,14 +22,32 @@ extension RowExcerpt.Range {
     }
 }
 
+extension RowExcerpt.Run {
+    fileprivate var members: JSONFields {
+        ["range": range, "first": base64Text(firstKey), "count": count, "digest": base64Text(digest)]
+    }
+
+    fileprivate init(_ members: JSONFields) throws(JSONError) {
+        self.init(
+            range: Int(try members.required("range", UInt32.self)),
+            firstKey: try decoded(try members.required("first")),
+            count: Int(try members.required("count", UInt32.self)),
+            digest: try decoded(try members.required("digest"))
+        )
+    }
+}
+
 extension RowExcerpt.Request {
-    package var json: JSON { (["ranges": ranges.map(\.members), "space": includesSpace] as JSONFields).json }
+    package var json: JSON {
+        (["ranges": ranges.map(\.members), "space": includesSpace, "cached": cached.map(\.members)] as JSONFields).json
+    }
 
     package init(_ members: JSONFields) throws(JSONError) {
         self.init(
             try members.required("ranges", [JSONFields].self).map(RowExcerpt.Range.init),
             includesSpace: try members.optional("space") ?? false
         )
+        for run in try members.optional("cached", [JSONFields].self) ?? [] { cached.append(try RowExcerpt.Run(run)) }
     }
 }
 
@@ -42,6 +60,7 @@ extension RowExcerpt {
         return [
             "tables": JSONFields(counts.map { ($0.key.name, $0.value.json) }.sorted { $0.0 < $1.0 }), "parts": parts,
             "lastTransaction": space?.lastTransaction, "freeBytes": space?.freeBytes, "fileBytes": fileBytes,
+            "unchanged": unchanged,
         ]
     }
 
@@ -60,6 +79,7 @@ extension RowExcerpt {
         if let free: UInt64 = try members.optional("freeBytes") {
             space = StoreView.Space(lastTransaction: try members.required("lastTransaction"), freeBytes: free)
         }
+        unchanged = try members.optional("unchanged", [Int].self) ?? []
         fileBytes = try members.required("fileBytes")
     }
 }

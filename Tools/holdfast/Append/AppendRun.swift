@@ -1,3 +1,4 @@
+import HTTPTransport
 import Holdfast
 import Platform
 import TextFormats
@@ -8,6 +9,8 @@ final class AppendRun {
 
     /// Without `--batch`, a partial batch is committed after 200 ms without input, or once the batch is 1000 ms old.
     private static let (pauseMilliseconds, ageMilliseconds): (Int64, Int64) = (200, 1000)
+    /// The number of writes in a full batch without `--batch`.
+    private static let batchEntries = 256
 
     private let command: Append
     private var source: ObjectReader
@@ -65,7 +68,7 @@ final class AppendRun {
         var progress = Progress("writes", total: source.size)
         var skipped = try SkippedObjects(savingTo: command.rejected)
         var units = TimestampUnits()
-        let batch = command.batch ?? 256
+        let batch = command.batch ?? Self.batchEntries
         do {
             defer { progress.end() }
             while true {
@@ -175,7 +178,10 @@ final class AppendRun {
             unqueued.discard()
         }
         if let path = unqueued.finish(reportingIn: &failure) {
-            let command = commandLine(for: path, command.regions, asNew: command.asNew)
+            // A proxy would refuse batches of the same size again.
+            let isTooLarge = (error as? HoldfastError)?.field == NodeClient.proxyLimit
+            let smaller = isTooLarge ? " --batch \(max(1, (self.command.batch ?? Self.batchEntries) / 8))" : ""
+            let command = commandLine(for: path, command.regions, asNew: command.asNew) + smaller
             if failure.next == nil { failure.next = command } else { failure.append("Queue it later with: \(command)") }
         }
         interrupted?.failure = failure

@@ -24,12 +24,13 @@ extension Route {
         .post(
             "/read",
             .read,
-            "Returns rows of the store as of one commit, in their stored form.",
+            "Returns rows of the store as of one commit, in their stored form, except for unchanged cached ones.",
             [],
-            body: .json(["ranges": .list(range), "space?": .flag]),
+            body: .json(["ranges": .list(range), "space?": .flag, "cached?": .list(run)]),
             returns: .json([
                 "tables": [:], "parts": .list(["range": range, "rows": .list(.list(.text)), "last": .flag]),
                 "lastTransaction?": .count, "freeBytes?": .count, "fileBytes": .count, "openedBy?": .text,
+                "unchanged": .list(.count),
             ])
         ) { api, request in
             let wanted = try RowExcerpt.Request(JSONFields(json: try JSON(parsing: request.body)) ?? [:])
@@ -56,6 +57,7 @@ extension Route {
 
     private static let message = Content.other(type: "text/plain")
     private static let range: Schema = ["table": .text, "start?": .text, "bytes": .count, "values?": .flag]
+    private static let run: Schema = ["range": .count, "first": .text, "count": .count, "digest": .text]
 }
 
 extension NodeAPI {

@@ -19,11 +19,25 @@ package struct RowExcerpt: Sendable {
         }
     }
 
+    /// Consecutive rows that the reader already has, and that the excerpt omits if they are unchanged.
+    package struct Run: Sendable, Hashable {
+        /// The index of the requested range that probably contains the rows.
+        package var range: Int
+        package var firstKey: [UInt8]
+        package var count: Int
+        package var digest: [UInt8]
+
+        package init(range: Int, firstKey: [UInt8], count: Int, digest: [UInt8]) {
+            (self.range, self.firstKey, self.count, self.digest) = (range, firstKey, count, digest)
+        }
+    }
+
     /// The ranges of rows that a remote reader requests from the process that has the store.
     package struct Request: Sendable, Hashable {
         package var ranges: [Range]
         /// Whether to count the free pages, which reads the whole free list.
         package var includesSpace: Bool
+        package var cached: [Run] = []
 
         package init(_ ranges: [Range], includesSpace: Bool = false) {
             (self.ranges, self.includesSpace) = (ranges, includesSpace)
@@ -51,10 +65,14 @@ package struct RowExcerpt: Sendable {
     /// The maximum total size of an excerpt's rows in bytes, which only its last row may exceed.
     package static let bytesMax = 32 << 20
     package static let rangesMax = 1024
+    /// What a row counts towards the size limits, in addition to its key and its value.
+    static let rowOverheadBytes = 16
 
     /// The number of rows of each table that exists.
     package var counts: [Table: Int] = [:]
     package var parts: [Part] = []
+    /// The indices of the runs in ``Request/cached`` whose rows were omitted from the parts.
+    package var unchanged: [Int] = []
     package var space: StoreView.Space?
     /// The size of the data file.
     package var fileBytes: Int64 = 0
@@ -89,7 +107,7 @@ extension StoreView {
                 guard part.isLast else { return false }
                 guard total <= RowExcerpt.bytesMax else { throw RowExcerpt.tooLarge }
                 part.rows.append((key, range.hasValues ? value.array : []))
-                let size = key.count + (range.hasValues ? value.count : 0) + 16
+                let size = key.count + (range.hasValues ? value.count : 0) + RowExcerpt.rowOverheadBytes
                 total += size
                 // The row before `range.start` does not count towards the size limit. Otherwise a large one could keep
                 // the range from including any requested row.
@@ -98,6 +116,7 @@ extension StoreView {
             }
             excerpt.parts.append(part)
         }
+        excerpt.omit(request.cached)
         return excerpt
     }
 }

@@ -52,7 +52,14 @@ struct Failure: Error {
         var error = error
         if error.code == .notFound, let path = error.path, let refused = Self.refusal(path) { error = refused.at(path) }
         (status, next) = (error.status, error.next)
-        let (message, more) = error.rendered()
+        var (message, more) = error.rendered()
+        if error.code == .notFound, let path = error.path, let url = RemoteNode.intendedURL(path) {
+            // Do not suggest `init`, which would create a directory with the name of the address.
+            next = nil
+            message =
+                "There is no directory '\(path)'. If you mean a node, its URL must begin with http:// or https://, "
+                + "as in \(url)."
+        }
         error.message = message
         members = error.members + more
         self.message = message + (error.systemCall.map { " [\($0)]" } ?? "")

@@ -21,6 +21,20 @@ struct RemoteNode: ServiceConnection {
         return text.hasPrefix("http://") || text.hasPrefix("https://")
     }
 
+    /// The URL that the user has probably meant by a `path` that does not exist; nil if it looks like no address.
+    static func intendedURL(_ path: String) -> String? {
+        guard !isURL(path), !FileSystem.exists(path) else { return nil }
+        let scheme = path.prefixMatch(of: #/[A-Za-z]+:/+|https?//+/#)?.output ?? ""
+        let address = path.dropFirst(scheme.count)
+        let host = address.prefix { $0 != "/" }
+        // A name with a single dot, such as orders.store, is more likely a directory.
+        let form = #/[\w.-]+:[0-9]{1,5}|\[[0-9A-Fa-f:.]+\](?::[0-9]+)?|localhost|[\w-]+(?:\.[\w-]+){2,}/#
+        guard !scheme.isEmpty || host.wholeMatch(of: form) != nil && !FileSystem.exists(String(host)) else {
+            return nil
+        }
+        return (scheme.hasPrefix("https") || host.hasSuffix(":443") ? "https://" : "http://") + address
+    }
+
     /// Throws if the URL is invalid, or if the running subcommand needs a local directory instead of a URL.
     static func check(_ url: String) throws {
         if let subcommand = HoldfastTool.subcommand, localSubcommands.contains(subcommand) {
