@@ -77,6 +77,7 @@ extension FailoverMachine {
         }
         guard !status.role.isActingPrimary else { return refusal("leads already.") }
         guard pending[status.region]?.isDiverged != true else { return .diverged(status.region) }
+        guard !leases.awaitsPrimary else { return refusal("cannot become the primary yet. \(Self.namingAdvice)") }
         guard status.role == .secondary else {
             return refusal("cannot become the primary, because it was demoted: readmit it first.")
         }

@@ -11,7 +11,7 @@ extension FailoverMachine {
     /// linearizable read, that is, from state that includes every command committed before the request arrived. A stale
     /// replica could otherwise grant one after a change of primary has begun.
     public func lease(for region: RegionID) -> Int64? {
-        guard region == actingPrimary, leases.closing == nil else { return nil }
+        guard region == actingPrimary, leases.closing == nil, !leases.awaitsPrimary else { return nil }
         return configuration.leaseMilliseconds ?? LeaseRecord.offMilliseconds
     }
 
@@ -184,7 +184,7 @@ extension FailoverMachine {
     private func successor(for kind: Closing.Kind, _ pending: [RegionID: QueueSummary]) throws(FailoverError) -> Int {
         if case .failover(let region?, let force) = kind { return try findSuccessor(region, force: force, pending) }
         guard let best = candidates(pending, comparesAge: true).first else {
-            throw .noSecondaryAvailable(failed: actingPrimary)
+            throw noSuccessor
         }
         return best
     }

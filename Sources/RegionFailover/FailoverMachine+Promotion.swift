@@ -44,7 +44,7 @@ extension FailoverMachine {
         let old = try findPrimary(failed, ifEpoch)
         try checkNoLeases("demoteAndPromote")
         guard let new = candidates(pending, comparesAge: comparesAge).first else {
-            throw .noSecondaryAvailable(failed: failed)
+            throw noSuccessor
         }
         return try replace(old, by: new, pending, now)
     }
@@ -202,6 +202,7 @@ extension FailoverMachine {
         regions[index].lastSeen = time
         epoch += 1
         leases.closing = nil
+        leases.awaitsPrimary = false
         leases.longestMilliseconds = configuration.leaseMilliseconds ?? 0
     }
 }

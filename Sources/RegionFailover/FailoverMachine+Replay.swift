@@ -39,6 +39,9 @@ extension FailoverMachine {
     /// With this command, an operator asserts that the region has been brought up to date by other means. Neither a
     /// promotion nor a forced readmission clears the flag.
     ///
+    /// While ``LeaseRecord/awaitsPrimary`` is set, this is the only region known to have all data, so it also becomes the
+    /// acting primary. If it replaces another region, the events `demoted` and `promoted` follow.
+    ///
     /// - Parameters:
     ///   - region: The region that has been resynced.
     ///   - pending: The summary of each region's queue, with its current flags.
@@ -50,7 +53,8 @@ extension FailoverMachine {
         pending: [RegionID: QueueSummary],
         now: Timestamp
     ) throws(FailoverError) -> [FailoverEvent] {
-        try mark(region, .resyncCleared, isChange: pending[region]?.needsResync == true, now: now)
+        let promotion = leases.awaitsPrimary ? try namePrimary(region, pending, now) : []
+        return try mark(region, .resyncCleared, isChange: pending[region]?.needsResync == true, now: now) + promotion
     }
 
     private mutating func mark(

@@ -17,6 +17,7 @@ extension FailoverMachine {
     /// `advanced` lists the regions whose databases have applied the most entries. The failover tiers only break ties
     /// among those, because the store refuses appends from a database that is behind the head of the log.
     package mutating func promote(oneOf advanced: [RegionID], now: Timestamp) throws(FailoverError) -> [FailoverEvent] {
+        leases.awaitsPrimary = false
         let (old, replaced) = (actingPrimaryIndex, actingPrimary)
         guard !advanced.contains(replaced),
             let target = (configuration.tiers.joined() + configuration.regions).first(where: advanced.contains)

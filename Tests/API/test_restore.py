@@ -9,18 +9,18 @@ import signal
 import subprocess
 import threading
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 import zstandard
 from harness import DEPLOYMENT, PROGRAMS, ROOT, Node, ProgramTest, tool, until, writes
 
 
-class RestoreTest(ProgramTest):
+class RestoringTest(ProgramTest):
+    """A test that runs in its own directory, and restores stores there."""
+
     def setUp(self) -> None:
         super().setUp()
         self.enterContext(contextlib.chdir(self.directory))
-        # The keys of the acknowledged writes, in the order of their acknowledgements.
-        self.ledger: list[str] = []
-        self.numbers = itertools.count(1000)
 
     def restore(self, *words: object, wrapper: Iterable[str] = ()) -> subprocess.CompletedProcess[str]:
         command = [*wrapper, PROGRAMS / "holdfast-node", "restore", *map(str, words), "--etcd", self.etcd]
@@ -29,6 +29,29 @@ class RestoreTest(ProgramTest):
     def succeeds(self, outcome: subprocess.CompletedProcess[str]) -> str:
         self.assertEqual(outcome.returncode, 0, outcome.stderr)
         return outcome.stdout
+
+    def rows(self, *words: object) -> list[Any]:
+        return [json.loads(line) for line in self.succeeds(tool(*words, "--format", "jsonl")).splitlines()]
+
+    def marked(self, store: str) -> list[str]:
+        return [row["region"] for row in self.rows("queues", store) if row["needsResync"]]
+
+    def unpack(self, name: str) -> None:
+        """Copies a compatibility fixture into a directory with its name."""
+        fixture = ROOT / "Tests/Compatibility/Fixtures/version-1" / name
+        (self.directory / name).mkdir()
+        shutil.copy(fixture / "LOCK", name)
+        for packed in fixture.glob("*.zst"):
+            file, size, _ = packed.name.rsplit(".", 2)
+            (self.directory / name / file).write_bytes(zstandard.decompress(packed.read_bytes(), int(size)))
+
+
+class RestoreTest(RestoringTest):
+    def setUp(self) -> None:
+        super().setUp()
+        # The keys of the acknowledged writes, in the order of their acknowledgements.
+        self.ledger: list[str] = []
+        self.numbers = itertools.count(1000)
 
     def cluster(self, *options: object) -> list[Node]:
         """Starts the empty replicas first: they must not begin without the restored state."""
@@ -85,7 +108,8 @@ class RestoreTest(ProgramTest):
         receiver = self.receiver()
         nodes = self.cluster("--region", f"eu={receiver.url}")
         for node in nodes:
-            self.assertEqual(node.post("/lead?region=eu&process=1").json["validMs"], 0)
+            for region in "us", "eu":
+                self.assertEqual(node.post(f"/lead?region={region}&process=1").json["validMs"], 0)
             self.assertEqual(node.ask("POST", f"/lead?region=us&process=1&epoch={seen}").status, 409)
             self.assertEqual(node.post("/lead?region=us&process=1").json["epoch"], seen + 1)
             self.assertEqual([line["key"] for line in node.get("/dlq?region=ap").lines], ["k1"])
@@ -97,6 +121,8 @@ class RestoreTest(ProgramTest):
         received = list(dict.fromkeys(key for key, _ in receiver.received))
         self.assertEqual([key for key in received if key in in_backup], in_backup)
         self.assertEqual(received, sorted(received, key=lambda key: int(key[1:])))
+        nodes[1].post("/clear-resync?region=eu")
+        until(lambda: all(node.post("/lead?region=eu&process=1").json["validMs"] > 0 for node in nodes))
         digest = nodes[0].post("/check-digest").json
         self.assertEqual(
             {node.get(f"/digest?index={digest['index']}").json["digest"] for node in nodes}, {digest["digest"]}
@@ -130,14 +156,9 @@ class RestoreTest(ProgramTest):
         self.assertEqual((node.get("/lead").json["epoch"], node.queue("ap")["entries"]), (3, 1))
 
     def test_stores_of_earlier_releases_and_with_every_feature_move_into_a_cluster(self) -> None:
-        fixtures = ROOT / "Tests/Compatibility/Fixtures/version-1"
         for name in ["release-5cb0fed-killed", "release-8fc8c58-closed", "leases", "queues", "replicated", "wal"]:
             with self.subTest(name):
-                (self.directory / name).mkdir()
-                shutil.copy(fixtures / name / "LOCK", name)
-                for packed in (fixtures / name).glob("*.zst"):
-                    file, size, _ = packed.name.rsplit(".", 2)
-                    (self.directory / name / file).write_bytes(zstandard.decompress(packed.read_bytes(), int(size)))
+                self.unpack(name)
                 reads = [["records", "--values", "base64"], ["dlq", "export"], ["lost"]]
                 expected = [self.succeeds(tool(*words, name)) for words in reads]
                 self.succeeds(self.restore(name, "--to", f"{name}-1", "--prefix", f"{name}/", "--epoch", 1))
@@ -151,13 +172,45 @@ class RestoreTest(ProgramTest):
                     self.assertEqual(node.stop(signal.SIGTERM), 0)
                 self.succeeds(tool("check", second.directory, "--level", "deep"))
 
-    def test_refuses_a_limit_that_would_drop_entries_on_replicas(self) -> None:
-        tool("init", "s", "--local", "us", "--regions", "us,eu")
-        self.succeeds(tool("region", "limits", "s", "eu", "--bytes", 10_000, "--overflow", "dropOldest", "--yes"))
-        self.succeeds(tool("append", "s", "--region", "eu", stdin=writes([1, 2], value="v" * 20_000)))
-        self.assertIn("would drop entries of region 'eu'", self.restore("s", "--to", "r1").stderr)
-        self.succeeds(tool("region", "limits", "s", "eu", "--bytes", 50_000))
-        self.assertIn("has 2 queued writes", self.succeeds(self.restore("s", "--to", "r1")))
+    def test_no_region_leads_after_a_missed_failover_until_the_newest_is_named(self) -> None:
+        tool("init", "s", "--local", "us", "--regions", "us,eu,ap")
+        self.assertFalse(self.rows("restore", "s", "--to", "same", "--epoch", 1, "--yes")[0]["awaitsPrimary"])
+        self.assertEqual(self.marked("same"), ["ap", "eu"])
+        result = self.rows("restore", "s", "--to", "a", "--epoch", 2, "--yes")[0]
+        self.assertIn("holdfast region clear-resync a --region", result["warnings"][-1])
+        self.assertIn("newest data", tool("doctor", "a").stdout)
+        # No kind of copy may end the wait.
+        self.succeeds(tool("recover", "a", "--to", "b"))
+        self.succeeds(tool("load", "c", stdin=self.succeeds(tool("dump", "a"))))
+        self.succeeds(tool("restore", "a", "--to", "d", "--yes"))
+        for name, newest in zip("abcd", ["eu", "us", "ap", "eu"], strict=True):
+            node = self.local(name=name)
+
+            def holders(node: Node = node) -> list[str]:
+                return [r for r in ["ap", "eu", "us"] if node.post(f"/lead?region={r}&process=1").json["validMs"]]
+
+            self.assertIn("newest data", node.ask("POST", "/fail?region=us").text)
+            self.assertIn("newest data", node.problems())
+            self.assertEqual((holders(), self.marked(name)), ([], ["ap", "eu", "us"]))
+            self.succeeds(tool("region", "clear-resync", name, "--region", newest))
+            node.stop()
+            node.start()
+            self.assertEqual((holders(), set(self.marked(name))), ([newest], {"ap", "eu", "us"} - {newest}))
+            node.stop(signal.SIGTERM)
+            self.succeeds(tool("check", name, "--level", "deep"))
+
+    def test_names_the_old_replicas_that_are_still_running(self) -> None:
+        old, gone = self.replica(name="old"), self.replica(name="gone")
+        old.post("/configure", DEPLOYMENT)
+        gone.stop()
+        self.succeeds(tool("backup", old.url, "--to", "backup"))
+        words = ["backup", "--to", "r1", "--prefix", "new/", "--epoch", 1]
+        # A starved replica can miss one search, and repeating the restore is harmless.
+        until(lambda: "'holdfast/': old. They belong to the source's" in self.succeeds(self.restore(*words)))
+        old.stop(signal.SIGTERM)
+        output = self.succeeds(self.restore(*words))
+        self.assertNotIn("still running", output)
+        self.assertIn("queued for the primary", output)
 
     def test_only_the_same_restore_counts_as_a_repetition(self) -> None:
         tool("init", "s", "--local", "us", "--regions", "us,eu")

@@ -108,11 +108,11 @@ import Testing
         try #require(try store.run("backup", "--to", backup).status == 0)
         let plan = try Tool.run(["restore", backup, "--to", restored, "--epoch", "7", "--format", "table"])
         #expect(plan.output.contains("--epoch 7 --yes"))
-        let outcome = try Tool.run(["restore", backup, "--to", restored, "--epoch", "7", "--yes", "--format", "json"])
+        let outcome = try Tool.run(["restore", backup, "--to", restored, "--epoch", "1", "--yes", "--format", "json"])
         let report = try #require(try object(outcome.output))
-        #expect(report["epoch"] as? Int == 8)
+        #expect(report["epoch"] as? Int == 2)
         #expect(report["needsResync"] as? [String] == ["ap", "eu"])
-        #expect(try object(try Tool.run(["info", restored]).output)?["epoch"] as? Int == 8)
+        #expect(try object(try Tool.run(["info", restored]).output)?["epoch"] as? Int == 2)
         let doctor = try Tool.run(["doctor", restored, "--format", "jsonl"]).lines
         for region in ["eu", "ap"] {
             #expect(doctor.contains { $0.contains("region \(region)") && $0.contains("clear-resync") })

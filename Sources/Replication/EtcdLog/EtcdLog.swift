@@ -45,10 +45,15 @@ public final class EtcdLog: ReplicatedLog {
     public func identity() async throws(HoldfastError) -> LogIdentity {
         let drawn = SessionID(index: .random(in: 0...(.max)), nonce: .random(in: 0...(.max))).description
         let kept = try await update(keys.logID, isWrite: false) { current in current == nil ? Array(drawn.utf8) : nil }
+        return LogIdentity(cluster: Self.identity(kept.value, kept.header), lastIndex: try await barrier())
+    }
+
+    /// The identity of the log whose key `log-id` has `value`.
+    static func identity(_ value: [UInt8], _ header: WireResponseHeader) -> [UInt8] {
         // A stored value that is not 32 hexadecimal digits still identifies the log, so use its raw bytes.
-        let id = SessionID(String(decoding: kept.value, as: UTF8.self))
-        let bytes = id.map { Election.bytes($0.index) + Election.bytes($0.nonce) } ?? Array(kept.value.prefix(56))
-        return LogIdentity(cluster: Election.bytes(kept.header.clusterID) + bytes, lastIndex: try await barrier())
+        let id = SessionID(String(decoding: value, as: UTF8.self))
+        let bytes = id.map { Election.bytes($0.index) + Election.bytes($0.nonce) } ?? Array(value.prefix(56))
+        return Election.bytes(header.clusterID) + bytes
     }
 
     /// Returns the index of the last entry, which serves as the read index.

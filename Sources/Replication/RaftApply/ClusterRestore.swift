@@ -24,6 +24,11 @@ package struct ClusterRestore: Sendable {
         package let needsResync: [RegionID]
         /// Whether the source was a local store, which now refuses changes.
         package let hasMoved: Bool
+        /// Whether an operator must name the primary.
+        package let awaitsPrimary: Bool
+        package let warnings: [String]
+        /// The identity of the log that the source belongs to; nil for a local store or its backup.
+        package let sourceLog: [UInt8]?
     }
 
     /// The properties of the source, read from one consistent snapshot.
@@ -85,6 +90,10 @@ package struct ClusterRestore: Sendable {
         let cluster = "the cluster with the log \(identity.hex) (\(log.name))"
         let moves = found.isLocalStore || found.movedTo?.contains(identity.hex) == true
         try check(found, moves: moves)
+        // A local store that has missed an epoch is an old copy, so it is restored like a backup. That would discard
+        // the queues of a write-ahead log, which the review refuses.
+        let mayLackWrites = !moves || epochSeen ?? 0 > found.machine.epoch && !found.superblock.hasWAL
+        let review = try review(found, moves: moves, mayLackWrites: mayLackWrites)
 
         let parent = FileSystem.parent(of: destination)
         if !FileSystem.exists(parent) {
@@ -109,7 +118,7 @@ package struct ClusterRestore: Sendable {
         // store may have accepted writes since an earlier attempt.
         if existing == nil, store == nil || found.isLocalStore {
             let name = try directory.nextName()
-            try copy(to: directory.store(name), identity, now: now, mayLackWrites: !moves)
+            try copy(to: directory.store(name), identity, now: now, mayLackWrites: mayLackWrites)
             if found.isLocalStore { try await markMoved(to: cluster, at: now) }
             try directory.point(to: name)
             directory.removeOthers(than: name)
@@ -127,7 +136,7 @@ package struct ClusterRestore: Sendable {
             )
             try await log.create(identity, trimmedThrough: Self.baseIndex, first: first)
         }
-        return try Self.outcome(directory.store(store), hasMoved: moves)
+        return try Self.outcome(directory.store(store), from: found, review, hasMoved: moves)
     }
 
     // MARK: Steps
@@ -139,9 +148,11 @@ package struct ClusterRestore: Sendable {
         (applied.index, applied.version) = (Self.baseIndex, FailoverCommand.versionMax)
         (applied.time, applied.hasTime) = (now, true)
         var restoration = Restoration(FailoverStateMachine.storeID(of: identity), epochSeen: epochSeen ?? 0)
-        (restoration.log, restoration.mayLackWrites) = (
-            Restoration.Log(cluster: identity, applied: applied), mayLackWrites
-        )
+        let clock = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) in
+            try view.clockForReplicas(at: SystemTime().reading)
+        }
+        restoration.log = Restoration.Log(cluster: identity, applied: applied, clock: clock)
+        restoration.mayLackWrites = mayLackWrites
         _ = try StoreCompact.copy(from: source, to: path, Rewriting(.restored(restoration)))
     }
 
@@ -183,19 +194,38 @@ package struct ClusterRestore: Sendable {
         }
     }
 
-    private static func outcome(_ path: String, hasMoved: Bool) throws(HoldfastError) -> Outcome {
+    private static func outcome(_ path: String, from source: Source, _ review: RestoreReview, hasMoved: Bool)
+        throws(HoldfastError) -> Outcome
+    {
         let store = try read(path)
         let machine: FailoverMachine
         do throws(FailoverError) { machine = try FailoverMachine(restoring: store.machine) } catch {
             throw HoldfastError(error)
         }
+        let sourceLog: [UInt8]? = if case .replicated(let cluster) = source.superblock.mode { cluster } else { nil }
         return Outcome(
             epoch: machine.epoch,
             actingPrimary: machine.actingPrimary,
             entries: store.queues.reduce(0) { $0 + $1.entries },
             needsResync: store.queues.filter(\.needsResync).map(\.region),
-            hasMoved: hasMoved
+            hasMoved: hasMoved,
+            awaitsPrimary: review.awaitsPrimary,
+            warnings: review.warnings,
+            sourceLog: sourceLog
         )
+    }
+
+    private func review(_ found: Source, moves: Bool, mayLackWrites: Bool) throws(HoldfastError) -> RestoreReview {
+        let review = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) in
+            try RestoreReview(of: view, toReplicas: true, epochSeen: epochSeen, mayLackWrites: mayLackWrites)
+        }
+        // A store that an earlier attempt has marked as moved passed this check then, and can no longer be changed.
+        if found.isLocalStore {
+            try review.checkLimits(advice: "Raise the limits with 'holdfast region limits' first.")
+        } else if !moves {
+            try review.checkLimits(advice: "Use 'holdfast restore', raise the limits of that store, and migrate it.")
+        }
+        return review
     }
 
     private func check(_ found: Source, moves: Bool) throws(HoldfastError) {
@@ -204,15 +234,6 @@ package struct ClusterRestore: Sendable {
                 field: "epoch",
                 "'\(source)' is a copy with epoch \(found.machine.epoch), and the original may have had failovers since. "
                     + "Nothing was changed. Give the highest epoch that any region or receiver has seen with --epoch."
-            )
-        }
-        for queue in found.queues
-        where queue.limits.overflow == .dropOldest && queue.rawBytes > queue.limits.bytesMax ?? .max {
-            throw .invalid(
-                field: "limits",
-                "Replicas count uncompressed bytes, so they would drop entries of region '\(queue.region)', whose "
-                    + "queue holds \(queue.rawBytes) bytes uncompressed. Nothing was changed. Raise that region's "
-                    + "byte limit first."
             )
         }
         // Refuse a queue that lacks positions which no operator has removed. A replica treats such a gap as damage to

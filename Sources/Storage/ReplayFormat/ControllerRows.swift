@@ -79,7 +79,7 @@ package enum ControllerRows {
         bytes.append(bigEndian: milliseconds ?? 0)
         bytes.append(bigEndian: record.longestMilliseconds)
         bytes.append(bigEndian: record.closings)
-        bytes.append(record.closing == nil ? 0 : 1)
+        bytes.append((record.closing == nil ? 0 : 1) | (record.awaitsPrimary ? 2 : 0))
         guard let closing = record.closing else { return bytes }
         bytes.append(closingKind: closing.kind)
         bytes.append(closing.stage.rawValue)
@@ -94,7 +94,10 @@ package enum ControllerRows {
         let milliseconds = try reader.signed("lease")
         record.longestMilliseconds = try reader.signed("longest lease")
         record.closings = try reader.number(UInt64.self, "closings")
-        if try reader.flag("closing") {
+        let flags = try reader.byte("lease flags")
+        guard flags & ~3 == 0 else { throw FormatError("lease flags \(flags) are unknown") }
+        record.awaitsPrimary = flags & 2 != 0
+        if flags & 1 != 0 {
             let (kind, stage) = (try reader.closingKind(), try reader.closingStage())
             let deadline = Timestamp(milliseconds: try reader.signed("deadline"))
             record.closing = Closing(number: record.closings, kind: kind, stage: stage, deadline: deadline)
@@ -133,6 +136,11 @@ package enum ControllerRows {
         try reader.end("the configuration")
         return configuration
     }
+}
+
+extension LeaseRecord {
+    /// Whether the record restricts who may write, so that every store must keep it in the row `leases`.
+    package var needsRow: Bool { needsClosing || awaitsPrimary }
 }
 
 extension ByteReader {

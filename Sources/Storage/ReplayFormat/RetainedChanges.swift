@@ -25,6 +25,8 @@ package struct RetainedChanges: Sendable, Hashable {
 
     /// The last removals of entries by operators, oldest first; stored in a row of its own.
     package private(set) var removals: [Removal] = []
+    /// The last restores and migrations that led to this store, oldest first; stored in a row of its own.
+    package private(set) var restores: [RestoreRecord] = []
     /// The writes that have left each queue undelivered, by the queue's number; stored in one row per queue.
     package var departures: [UInt32: DepartureLog] = [:]
     /// The receipts of the last moves into this store's queues, oldest first; stored in a row of its own.
@@ -43,6 +45,7 @@ package struct RetainedChanges: Sendable, Hashable {
             (key: Self.key, fields: encoded()), (key: LeadCauses.key, fields: causes.encoded()),
             (key: Removal.key, fields: removals.flatMap { $0.encoded() }),
             (key: MoveReceipt.key, fields: moves.flatMap { $0.encoded() }),
+            (key: RestoreRecord.key, fields: restores.flatMap { $0.encoded() }),
         ].filter { !$0.fields.isEmpty }
     }
 
@@ -67,6 +70,11 @@ package struct RetainedChanges: Sendable, Hashable {
         moves.last { $0.queue == queue && $0.source == source }?.through ?? 0
     }
 
+    /// Records a restore, and evicts the oldest one if there are too many.
+    package mutating func add(_ restore: RestoreRecord) {
+        restores = (restores + [restore]).suffix(RestoreRecord.countMax)
+    }
+
     /// Loads a superblock row into this value, unless a newer version of the row has been loaded already.
     ///
     /// Returns false if `key` does not name one of ``rows``.
@@ -80,6 +88,11 @@ package struct RetainedChanges: Sendable, Hashable {
         case MoveReceipt.key:
             var reader = ByteReader(fields)
             while reader.remaining > 0 { add(try MoveReceipt(&reader)) }
+        case RestoreRecord.key:
+            // The row never changes in the life of a store, so all its versions are equal.
+            var reader = ByteReader(fields)
+            restores = []
+            while reader.remaining > 0 { add(try RestoreRecord(&reader)) }
         case Removal.key:
             var reader = ByteReader(fields)
             var found: [Removal] = []

@@ -26,7 +26,7 @@ package struct Superblock: Sendable, Hashable {
     package var isIncomplete = false
     /// When the backup was made; nil if this store is not a backup.
     package var backedUp: Timestamp?
-    /// The clock of the store; nil for a replica, whose time is that of its log.
+    /// The clock of the store; usually nil for a replica, whose time is that of its log.
     ///
     /// It is also nil if only programs that do not know the row have written to the store.
     package var clock: StoreClock?
@@ -44,7 +44,10 @@ package struct Superblock: Sendable, Hashable {
     package static let walFeature: UInt64 = 4
     /// The feature bit of a store in which an operator removed entries: older programs would report the gaps as damage.
     package static let removalFeature: UInt64 = 8
-    package static let knownIncompatibleFeatures = journalFeature | leaseFeature | walFeature | removalFeature
+    /// The feature bit of a restored store that awaits its primary: older programs would grant the wrong region a lease.
+    package static let awaitedPrimaryFeature: UInt64 = 16
+    package static let knownIncompatibleFeatures =
+        journalFeature | leaseFeature | walFeature | removalFeature | awaitedPrimaryFeature
     package static let knownReadCompatibleFeatures: UInt64 = 0
 
     package init(store: StoreID, created: Timestamp) {
@@ -53,9 +56,13 @@ package struct Superblock: Sendable, Hashable {
     }
 
     /// Whether the store has ``leaseFeature``.
-    package var hasLeases: Bool {
-        get { incompatibleFeatures & Self.leaseFeature != 0 }
-        set { incompatibleFeatures = incompatibleFeatures & ~Self.leaseFeature | (newValue ? Self.leaseFeature : 0) }
+    package var hasLeases: Bool { incompatibleFeatures & Self.leaseFeature != 0 }
+
+    /// Sets or clears the feature bits that depend on the lease state.
+    package mutating func setFeatures(for leases: LeaseRecord) {
+        incompatibleFeatures &= ~(Self.leaseFeature | Self.awaitedPrimaryFeature)
+        if leases.needsClosing { incompatibleFeatures |= Self.leaseFeature }
+        if leases.awaitsPrimary { incompatibleFeatures |= Self.awaitedPrimaryFeature }
     }
 
     /// Whether the store has ``walFeature``.

@@ -93,9 +93,14 @@ package final class DirectoryLock: Sendable {
     private static let closedLine = "closed\n"
 
     /// Whether `directory` once had a complete store, according to its LOCK file; this takes no lock.
-    package static func hadStore(in directory: String) -> Bool {
-        let text = try? File(regular: directory + "/LOCK", O_RDONLY | O_NOFOLLOW).read(atMost: 1024, at: 0)
-        return hasStoreLine(String(decoding: text ?? [], as: UTF8.self))
+    package static func hadStore(in directory: String) -> Bool { hasStoreLine(text(in: directory)) }
+
+    /// Whether the last holder recorded that it closed the store in `directory` without an error; this takes no lock.
+    package static func saysClosed(in directory: String) -> Bool { text(in: directory).hasSuffix(closedLine) }
+
+    private static func text(in directory: String) -> String {
+        let bytes = try? File(regular: directory + "/LOCK", O_RDONLY | O_NOFOLLOW).read(atMost: 1024, at: 0)
+        return String(decoding: bytes ?? [], as: UTF8.self)
     }
 
     /// Whether the LOCK file's text contains `storeLine`, which records that the directory had a complete store.

@@ -2,18 +2,20 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-/// An entry of the deployment's history: a failover event, or an operator's removal of queued entries.
+/// An entry of the deployment's history: a failover event, an operator's removal of queued entries, or a restore.
 package enum HistoryEntry: Sendable, JSONValue {
     /// A failover event; `cause` records who requested a change of primary, and why.
     ///
     /// `cause` is nil for other events, and for a change that was made by a library call or by an earlier release.
     case event(number: UInt64, FailoverEvent, cause: LeadCause?)
     case removal(Removal)
+    case restore(RestoreRecord)
 
     package var region: RegionID? {
         switch self {
         case .event(_, let event, _): event.region
         case .removal(let removal): removal.intent.region
+        case .restore: nil
         }
     }
 
@@ -31,6 +33,13 @@ package enum HistoryEntry: Sendable, JSONValue {
                 "target": intent.target.isEmpty ? nil : intent.target,
             ]
             return .object(members.all + intent.cause.members.all)
+        case .restore(let restore):
+            let members: JSONFields = [
+                "event": restore.name, "atMs": restore.at, "epoch": restore.epoch,
+                "mode": restore.isReplicated ? "replicated" : "local", "sourceUUID": restore.source.description,
+                "sourceEpoch": restore.sourceEpoch, "sourceAtMs": restore.sourceTime,
+            ]
+            return members.json
         }
     }
 }
@@ -54,13 +63,15 @@ extension StoreView {
     /// The history, oldest first.
     package func historyEntries() throws(HoldfastError) -> [HistoryEntry] {
         let kept = retainedChanges()
-        var (entries, removals) = ([HistoryEntry](), kept.removals[...])
+        // Removals and restores have no numbers of their own. Each precedes the event whose number it has recorded.
+        let restores = kept.restores.map { (next: $0.nextEvent, at: $0.at, entry: HistoryEntry.restore($0)) }
+        let removals = kept.removals.map { (next: $0.nextEvent, at: $0.at, entry: HistoryEntry.removal($0)) }
+        var others = (removals + restores).sorted { ($0.next, $0.at) < ($1.next, $1.at) }[...]
+        var entries: [HistoryEntry] = []
         for (number, event) in try longHistory() {
-            while let removal = removals.first, removal.nextEvent <= number {
-                entries.append(.removal(removals.removeFirst()))
-            }
+            while let other = others.first, other.next <= number { entries.append(others.removeFirst().entry) }
             entries.append(.event(number: number, event, cause: event.lead.flatMap { kept.causes.byEpoch[$0.epoch] }))
         }
-        return entries + removals.map(HistoryEntry.removal)
+        return entries + others.map(\.entry)
     }
 }

@@ -312,7 +312,7 @@ struct FixtureMaker {
         try keep("failover", directory.appending("failover"))
     }
 
-    /// Makes a store with leases, whose process has ended during a handover.
+    /// Makes a store with leases, whose process has ended during a handover, and restores it in a later epoch.
     private func makeLeases() async throws {
         var configuration = FailoverConfiguration(local: "us", regions: Self.regions)
         configuration.leaseMilliseconds = 2000
@@ -321,6 +321,9 @@ struct FixtureMaker {
         _ = try await controller.execute(.closing(.handover(to: "eu", withinMilliseconds: 5000, ifEpoch: 1)))
         await controller.close()
         try keep("leases", directory.appending("leases"))
+        let restored = directory.appending("restored")
+        _ = try StoreBackup.restore(directory.appending("leases"), to: restored, as: .random(), epochSeen: 3)
+        try keep("restored", restored)
     }
 
     /// Relays a late write of an outbox, and then starts a write-ahead log with one entry and one diverged database.

@@ -255,18 +255,18 @@ enum FormatTargets {
         }
     }
 
-    /// The rows of the superblock that store changes, removals and departures.
+    /// The rows of the superblock that store changes, removals, restores and departures.
     private static let retainedChanges = FuzzTarget(
         name: "kept-changes",
         allowance: 1 << 20,
         seeds: {
             let directory = try TemporaryDirectory()
-            try Fixture(name: "removed").copy(to: directory.appending("store"))
-            var kept = try StoreReader.open(directory.appending("store")).withSnapshot { view in
-                view.retainedChanges()
+            return try ["removed", "restored"].flatMap { name -> [[UInt8]] in
+                try Fixture(name: name).copy(to: directory.appending(name))
+                var kept = try StoreReader.open(directory.appending(name)).withSnapshot { $0.retainedChanges() }
+                kept.add(MoveReceipt(queue: 1, source: "a", through: 2))
+                return kept.rows.map { [UInt8($0.key.count)] + $0.key + $0.fields }
             }
-            kept.add(MoveReceipt(queue: 1, source: "a", through: 2))
-            return kept.rows.map { [UInt8($0.key.count)] + $0.key + $0.fields }
         },
         decode: { input in
             guard let length = input.first.map(Int.init), length < input.count else { return false }
@@ -276,6 +276,7 @@ enum FormatTargets {
             for row in kept.rows { _ = try again.merge(row: row.key, row.fields.span) }
             try same(again.moves, kept.moves)
             try same(again.departures, kept.departures)
+            try same(again.restores, kept.restores)
             try same(again.removals.map(\.intent.positions), kept.removals.map(\.intent.positions))
             return true
         }

@@ -28,13 +28,16 @@ extension NodeProcess {
         try await closing(log.close) {
             let cluster = try await identity(of: log)
             try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+            let replica = retention.replica(name, logger, executor)
             let machine = try await FailoverStateMachine.open(
                 at: directory + "/replica",
                 cluster: cluster,
+                log: log,
+                replica: replica,
                 options: storeOptions
             )
             try await closing(machine.close) {
-                try await serve(machine, log, retention.replica(name, logger, executor))
+                try await serve(machine, log, replica)
             }
         }
     }

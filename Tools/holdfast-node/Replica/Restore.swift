@@ -23,7 +23,11 @@ struct Restore: AsyncParsableCommand {
             A local store must be closed first. It is migrated into the cluster, and rejects changes from then on. A \
             backup or a replica's directory is left unchanged. Because such a copy may be missing later writes, every \
             region except the acting primary is marked as needing a resynchronisation, unless the deployment has a \
-            write-ahead log.
+            write-ahead log. If --epoch is above the copy's epoch, the primary has changed since. Then all regions \
+            are marked, and none gets a lease until you name the one with the newest data with 'holdfast region \
+            clear-resync'.
+
+            Stop all old replicas first. The command warns about those that it finds running on the same etcd.
 
             Examples:
               holdfast-node restore ./data --to ./r1 --etcd 127.0.0.1:2379
@@ -61,19 +65,17 @@ struct Restore: AsyncParsableCommand {
 
     #if Etcd
     func run() async throws {
-        let outcome: ClusterRestore.Outcome
+        let (outcome, running): (ClusterRestore.Outcome, [EtcdLog.Neighbour])
         do {
-            outcome = try await restore(etcd.etcd ?? "")
+            (outcome, running) = try await restore(etcd.etcd ?? "")
         } catch let error as HoldfastError {
             let isTemporary = [.inUse, .logUnavailable, .outcomeUnknown].contains(error.code)
             let code: Int32 = isTemporary ? 75 : error.code == .invalidConfiguration ? 64 : 65
             throw ExitCode(code, reporting: "\(error)" + (isTemporary ? " Then run this command again." : ""))
         }
+        let primary = outcome.awaitsPrimary ? "not known yet" : outcome.actingPrimary.rawValue
         var lines = [
-            """
-            The new cluster has \(outcome.entries) queued writes. Its acting primary is \(outcome.actingPrimary), \
-            in epoch \(outcome.epoch).
-            """
+            "The new cluster has \(outcome.entries) queued writes. Its acting primary is \(primary), in epoch \(outcome.epoch)."
         ]
         if outcome.hasMoved { lines.append("'\(source)' has moved into the cluster, and now rejects changes.") }
         if !outcome.needsResync.isEmpty {
@@ -86,18 +88,31 @@ struct Restore: AsyncParsableCommand {
             and --prefix as this command.
             """
         )
+        if outcome.awaitsPrimary {
+            lines.append("\(FailoverMachine.namingAdvice) Run: holdfast region clear-resync URL --region REGION")
+        }
         lines.append("Keep '\(source)' until 'holdfast-node status' shows that all replicas have caught up.")
+        lines += outcome.warnings.map { "Warning: " + $0 }
+        lines += running.map { log in
+            "Warning: These replicas are still running under the prefix '\(log.prefix)': \(log.members.joined(separator: ", ")). "
+                + (log.identity == outcome.sourceLog
+                    ? "They belong to the source's cluster, and the new one lacks the writes that they accept. Stop them."
+                    : "If they serve the same regions, stop them.")
+        }
         print(lines.map { printable($0) }.joined(separator: "\n"))
     }
 
-    private func restore(_ endpoints: String) async throws -> ClusterRestore.Outcome {
+    private func restore(_ endpoints: String) async throws -> (ClusterRestore.Outcome, [EtcdLog.Neighbour]) {
         let log = try EtcdLog(etcd.configuration(endpoints), logger: .silent)
         let origin = FileSystem.exists(source + "/replica") ? source + "/replica" : source
         do {
             let restore = try ClusterRestore(of: origin, to: to + "/replica", epochSeen: epoch, log)
             let outcome = try await restore.run()
+            // Replicas report once a second by default. The search is best effort: a user who may read only this prefix
+            // still gets the general warning.
+            let running = outcome.hasMoved ? nil : try? await log.runningNeighbours(within: .milliseconds(2500))
             await log.close()
-            return outcome
+            return (outcome, running ?? [])
         } catch {
             await log.close()
             throw error

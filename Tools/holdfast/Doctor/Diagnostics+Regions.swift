@@ -8,6 +8,10 @@ extension Diagnostics {
     mutating func examineRegions(_ state: StoreState, _ reader: StoreReader) {
         let (standing, errors) = (standing(state, reader), StoreLocation(store).sendErrors())
         let longest = isDiskFull ? state.queues.max { $0.storedBytes < $1.storedBytes } : nil
+        if state.machine.leases.awaitsPrimary, state.wal == nil {
+            let action = advice("region clear-resync", "--region REGION", state)
+            note(state.superblock.backedUp == nil ? .fail : .warn, "primary", FailoverMachine.namingAdvice, action)
+        }
         for (status, queue) in state.regions {
             let before = results.count
             var health = Health.Region(status, queue, now: state.now)
@@ -75,7 +79,7 @@ extension Diagnostics {
 
     private mutating func checkLosses(_ queue: QueueStatistics, _ problems: [RegionProblem], _ state: StoreState) {
         let rest = "\(shellQuoted(store)) --region \(queue.region)"
-        if problems.contains(.needsResync) {
+        if problems.contains(.needsResync), !state.machine.leases.awaitsPrimary {
             let message = "Writes for this region are missing, so replay alone cannot bring it up to date."
             let action = advice("region clear-resync", "--region \(queue.region)", state)
             warn(queue, message, "First copy the data to it. \(action)")

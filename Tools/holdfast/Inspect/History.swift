@@ -10,7 +10,8 @@ struct History: ParsableCommand {
             The history holds the most recent events, up to its configured capacity. Some events are kept for longer: \
             the last 256 events each about the primary, about a region's state and about the configuration, and the \
             last 128 uses of 'drop', 'park' and 'move'. A failover records two events. Failovers and uses of these \
-            three subcommands are listed with their caller and reason. Works while another process has the store open.
+            three subcommands are listed with their caller and reason. The last 32 restores and migrations are \
+            listed too. Works while another process has the store open.
 
             Example:
               holdfast history ./store --region eu-west-1 --limit 20
@@ -58,6 +59,11 @@ extension HistoryEntry {
             let target = intent.target.isEmpty ? "" : ", to \(intent.target)"
             let details = "\(counted(removal.entries, "entry", "entries")) at \(intent.positions.text)\(target)"
             return cells(nil, removal.at, removal.name, details, intent.cause)
+        case .restore(let restore):
+            let details =
+                "to \(restore.isReplicated ? "replicas" : "a local store"), epoch \(restore.epoch), from the state of "
+                + "\(restore.sourceTime.text) in epoch \(restore.sourceEpoch)"
+            return cells(nil, restore.at, restore.name, details, nil)
         }
     }
 }

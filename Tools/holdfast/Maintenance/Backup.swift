@@ -14,8 +14,8 @@ struct Backup: ParsableCommand, Interruptible {
             that is being written can grow. Free pages are not copied.
 
             The command succeeds only after the files and their directory are synced and a full check finds no error. \
-            If it is killed, it leaves either no backup or an incomplete one, which every command refuses. Remove that \
-            directory, and run the command again.
+            If it is killed, it leaves either no backup or an incomplete one, which every command refuses. Run the \
+            command again: it replaces the incomplete copy, and removes an abandoned download.
 
             A backup can be read like a store (info, records, check, dump, digest, diff), but never changes. 'holdfast \
             restore' creates a store from it. A copy made with 'cp -a' is not verified and has the same identity as \
@@ -36,7 +36,7 @@ struct Backup: ParsableCommand, Interruptible {
     @OptionGroup var format: FormatOption
 
     var afterInterruption: String? {
-        Interruption.leftIncomplete(to)
+        "Its source is unchanged. '\(to)' may hold an incomplete copy. Run the command again, which removes what it left."
     }
 
     func validate() throws {
@@ -45,6 +45,7 @@ struct Backup: ParsableCommand, Interruptible {
 
     func run() throws {
         guard !RemoteNode.isURL(argument.given) else { return try download() }
+        ScratchDirectory.removeAbandoned(in: FileSystem.parent(of: to))
         let staleness = argument.waitForReplica(milliseconds: 30_000)
         try copy(argument.store)
         try staleness?.throwIfTemporary("The backup")
@@ -53,11 +54,10 @@ struct Backup: ParsableCommand, Interruptible {
     /// Downloads the node's data file to a scratch directory beside `--to`, then makes a verified backup of that copy.
     private func download() throws {
         try checkNewDirectory(to)
-        let scratch = FileSystem.parent(of: to) + "/holdfast-download-\(UInt32.random(in: 0...(.max)))"
-        try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
-        defer { try? FileSystem.removeTree(scratch) }
-        try RemoteNode(argument.given).downloadBackup(to: scratch + "/" + DataFile.name)
-        try copy(scratch)
+        let scratch = try system { () throws(SystemError) in try ScratchDirectory(in: FileSystem.parent(of: to)) }
+        defer { scratch.remove() }
+        try RemoteNode(argument.given).downloadBackup(to: scratch.path + "/" + DataFile.name)
+        try copy(scratch.path)
     }
 
     private func copy(_ store: String) throws {

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import Platform
 import StoreTools
 
 struct Restore: ParsableCommand, Interruptible {
@@ -14,12 +15,15 @@ struct Restore: ParsableCommand, Interruptible {
             replication marks no region, and continues from the most advanced database instead. The backup is not \
             changed. Without --yes, only the plan is printed.
 
-            The backup of a replica is also restored as a local store. To start replicas from a backup, use \
-            'holdfast-node restore'.
+            Pass --epoch with the highest epoch that any region or receiver has seen. The new store starts above it, \
+            so that receivers accept it. If that epoch is above the backup's, the primary has changed since the \
+            backup. Then all regions are marked, and none gets a lease until you name the one with the newest data \
+            with 'holdfast region clear-resync'.
 
-            If the primary has changed since the backup, the receivers have seen a higher epoch than the backup's, and \
-            they reject the new store. To prevent this, pass --epoch with the highest epoch that any region or \
-            receiver has seen. The new store then starts above it.
+            The source can also be a replica's backup, or the directory of a stopped replica. To move from replicas \
+            to a local store without losing a write, stop the clients and all replicas but one. Run 'holdfast queues' \
+            on that one, which makes it catch up, stop it with SIGTERM, and restore its directory with --up-to-date. \
+            To start replicas from a backup, use 'holdfast-node restore'.
 
             If the directory exists, its owner also owns the new store; otherwise you do. When you run as root, first \
             create the directory and make the service's user its owner.
@@ -29,7 +33,7 @@ struct Restore: ParsableCommand, Interruptible {
             """
     )
 
-    @Argument(help: "The directory of a backup or a store.", completion: .directory)
+    @Argument(help: "The directory of a backup, a store or a stopped replica.", completion: .directory)
     var backup: String
     @Option(help: "The new store's directory, which must be empty or not exist yet.", completion: .directory)
     var to: String
@@ -40,6 +44,8 @@ struct Restore: ParsableCommand, Interruptible {
         )
     )
     var epoch: UInt64?
+    @Flag(help: "The source is a stopped replica that has applied the whole log: mark no region, and keep all queues.")
+    var upToDate = false
     @Flag(help: "Apply the plan (default: print it).")
     var yes = false
     @OptionGroup var format: FormatOption
@@ -54,28 +60,80 @@ struct Restore: ParsableCommand, Interruptible {
     }
 
     func run() throws {
-        let reader = try StoreReader.open(backup)
+        let source = StoreLocation(backup).store
+        let reader = try StoreReader.open(source)
         try checkNewDirectory(to)
-        guard yes else { return try printPlan(reader) }
+        let review = try review(source, reader)
+        guard yes else { return try printPlan(reader, review) }
         let identity = StoreID.random()
-        let report = try StoreBackup.restore(backup, to: to, as: identity, epochSeen: epoch)
+        let report = try StoreBackup.restore(source, to: to, as: identity, epochSeen: epoch, mayLackWrites: !upToDate)
         let state = try StoreReader.open(to).state()
         let marked = state.queues.filter(\.needsResync).map(\.region)
         let lacking =
-            state.wal != nil
+            state.wal?.isStale == true
             ? "not known until the regions have reported; run: holdfast replication status \(shellQuoted(to))"
-            : marked.text
-        try format.forObject.print([
-            Field("store", to), Field("storeUUID", identity.description, as: "uuid"),
-            Field("backup", backup, as: "restored from"), Field("entries", report.entries),
-            Field("bytes", report.bytesAfter, as: "file size", bytesText(report.after)),
-            Field("verified", true, "synced, and every checksum, position, counter and chain is correct"),
-            Field("epoch", state.machine.epoch),
-            Field("needsResync", marked, as: "lack later writes", lacking),
-        ])
+            : marked.isEmpty ? "none" : marked.text
+        try format.forObject.print(
+            [
+                Field("store", to), Field("storeUUID", identity.description, as: "uuid"),
+                Field("backup", backup, as: "restored from"), Field("entries", report.entries),
+                Field("bytes", report.bytesAfter, as: "file size", bytesText(report.after)),
+                Field("verified", true, "synced, and every checksum, position, counter and chain is correct"),
+                Field("epoch", state.machine.epoch),
+                Field("needsResync", marked, as: "lack later writes", lacking),
+            ] + advice(review)
+        )
     }
 
-    private func printPlan(_ reader: StoreReader) throws {
+    /// Finds out what the new store would lack, and refuses a replica's directory if the operator can avoid that loss.
+    private func review(_ source: String, _ reader: StoreReader) throws -> RestoreReview {
+        let isReplica = source != backup
+        if isReplica, let user = try DirectoryLock.user(of: source) {
+            throw Failure(
+                .inUse,
+                "The replica in '\(backup)' is still running (\(user)), so the new store would lack its later writes. "
+                    + "Nothing was changed. Stop all replicas first, or restore a backup."
+            )
+        }
+        guard !upToDate || isReplica && DirectoryLock.saysClosed(in: source) else {
+            throw Failure(
+                .usage,
+                "--up-to-date needs the directory of a replica that has shut down cleanly, because other sources can "
+                    + "lack writes. Nothing was changed. Start the replica, let it catch up, and stop it with SIGTERM."
+            )
+        }
+        let review = try reader.withSnapshot { (view) throws(HoldfastError) in
+            try RestoreReview(of: view, toReplicas: false, epochSeen: epoch, mayLackWrites: !upToDate)
+        }
+        // A backup cannot be changed and may be all that is left, so its restore only warns.
+        guard isReplica else { return review }
+        try review.checkLimits(advice: "Raise the limits on the replicas first, or restore a backup of this replica.")
+        guard review.discardedEntries == 0 else {
+            throw Failure(
+                .usage,
+                "The replica may be behind its log, so the new store would reset the write-ahead log and discard "
+                    + "\(counted(review.discardedEntries, "queued entry", "queued entries")). Nothing was changed. If "
+                    + "the replica had caught up when it stopped, add --up-to-date. Otherwise restore a backup of it."
+            )
+        }
+        return review
+    }
+
+    /// The fields that the plan and the result share: what to know and to do before the new store is used.
+    private func advice(_ review: RestoreReview) -> [Field] {
+        var warnings = review.warnings + review.exceededLimits.map { $0 + " Raise the limit before you use the store." }
+        if let user = try? DirectoryLock.user(of: backup) {
+            warnings.append("The service of '\(backup)' is still running (\(user)).")
+        }
+        if review.awaitsPrimary {
+            let command = "holdfast region clear-resync \(shellQuoted(to)) --region REGION"
+            warnings.append("\(FailoverMachine.namingAdvice) Run: \(command)")
+        }
+        return [Field(json: "awaitsPrimary", review.awaitsPrimary), Field(json: "warnings", warnings)]
+            + warnings.map { Field(text: "warning", $0) }
+    }
+
+    private func printPlan(_ reader: StoreReader, _ review: RestoreReview) throws {
         let superblock = try reader.superblock()
         let (entries, size) = (try reader.entries(), try reader.size())
         try format.forObject.printPlan(
@@ -86,9 +144,9 @@ struct Restore: ParsableCommand, Interruptible {
                 Field(json: "backedUpMs", superblock.backedUp),
                 Field(text: "made", superblock.backedUp?.text ?? "not a backup, but a store in its current state"),
                 Field(json: "entries", entries), Field("bytes", size, as: "needs at most", bytesText(size)),
-            ],
+            ] + advice(review),
             next: "holdfast restore \(shellQuoted(backup)) --to \(shellQuoted(to))"
-                + "\(epoch.map { " --epoch \($0)" } ?? "") --yes"
+                + "\(epoch.map { " --epoch \($0)" } ?? "")\(upToDate ? " --up-to-date" : "") --yes"
         )
     }
 }

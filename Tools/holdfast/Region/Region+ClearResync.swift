@@ -7,6 +7,10 @@ extension Region {
             commandName: "clear-resync",
             abstract: "Clear a region's needsResync flag after you have restored its missing writes.",
             discussion: """
+                After a restore from before a change of primary, all regions have the flag, and none gets a lease. \
+                The first region whose flag you clear then becomes the primary, so begin with the one that has the \
+                newest data.
+
                 Example:
                   holdfast region clear-resync ./store --region eu-west-1
                 """

@@ -115,13 +115,11 @@ extension Replica {
             // replica's digest a majority.
             let open = members.count - votes.count
             guard isMajorityElsewhere || own + open < most else { continue }
+            guard isMajorityElsewhere else { throw .noMajority(at: index, among: votes) }
             throw HoldfastError(
                 code: .digestMismatch,
-                message: isMajorityElsewhere
-                    ? "At index \(index), this replica's state, \(digest), differs from the majority's. It has "
-                        + "stopped, and will fetch a snapshot from another member when it is restarted."
-                    : "At index \(index) no state has a majority: \(Set(votes).sorted().joined(separator: ", ")). All "
-                        + "replicas stop. Compare their stores with 'holdfast diff' before you trust one."
+                message: "At index \(index), this replica's state, \(digest), differs from the majority's. It has "
+                    + "stopped, and will fetch a snapshot from another member when it is restarted."
             )
         }
     }

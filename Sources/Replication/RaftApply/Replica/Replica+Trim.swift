@@ -67,10 +67,10 @@ extension Replica {
     package func publishSnapshot(through transport: any SnapshotTransport) async throws(HoldfastError) {
         try await checkRoomForSnapshot()
         let scratch = try stateMachine.makeScratchDirectory()
-        defer { try? FileSystem.removeTree(scratch) }
-        var manifest = try await stateMachine.writeSnapshot(to: scratch + "/snapshot")
+        defer { scratch.remove() }
+        var manifest = try await stateMachine.writeSnapshot(to: scratch.path + "/snapshot")
         manifest.member = options.name
-        manifest = try await transport.offer(scratch + "/snapshot", manifest)
+        manifest = try await transport.offer(scratch.path + "/snapshot", manifest)
         try await log.publish(manifest)
         options.logger.info(
             "A snapshot was published",

@@ -1,7 +1,7 @@
 internal import Bytes
 private import Holdfast
 private import Logging
-internal import Platform
+package import Platform
 public import RegionFailover
 internal import ReplayFormat
 public import ReplayStore
@@ -43,7 +43,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     /// Opens the replica in the directory at `path`, or creates an empty one there.
     ///
     /// If the replica is marked as needing a snapshot, or if its store is damaged, that store is set aside in the
-    /// directory, and the replica starts empty.
+    /// directory, and the replica starts empty. With a ``ReplicatedLog``, prefer ``open(at:cluster:log:replica:options:)``,
+    /// which first checks that the state can be rebuilt. After no state had a majority, both throw `digestMismatch`.
     ///
     /// - Parameters:
     ///   - path: The replica's directory; its parent must exist.
@@ -57,13 +58,25 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         cluster: [UInt8],
         options: StoreOptions = .standard
     ) async throws(HoldfastError) -> FailoverStateMachine {
-        let directory = try ReplicaDirectory(path)
-        if let reason = try directory.reasonForSnapshot(), let name = try directory.current() {
+        try await open(ReplicaDirectory(path), cluster, options) { () async throws(HoldfastError) in true }
+    }
+
+    /// Opens a replica; `canRebuild` says whether an empty replica could get the state from elsewhere.
+    static func open(
+        _ directory: ReplicaDirectory,
+        _ cluster: [UInt8],
+        _ options: StoreOptions,
+        canRebuild: () async throws(HoldfastError) -> Bool
+    ) async throws(HoldfastError) -> FailoverStateMachine {
+        let path = directory.path
+        try directory.checkNeedsNoOperator(cluster)
+        if let reason = try directory.reasonForSnapshot() {
+            guard try await canRebuild() else { throw .lastCopy(in: path, reason) }
             options.logger.warning(
                 "The replica starts empty, and will fetch a snapshot",
                 metadata: ["holdfast.path": "\(path)", "holdfast.error": "\(reason)"]
             )
-            try directory.setAside(name)
+            try directory.setAside()
         }
         let opened: Opened
         if let name = try directory.current() {
@@ -72,7 +85,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             } catch {
                 guard error.code == .damaged else { throw error }
                 try directory.markNeedsSnapshot("Its store is damaged: \(error)")
-                return try await open(at: path, cluster: cluster, options: options)
+                return try await open(directory, cluster, options, canRebuild: canRebuild)
             }
         } else {
             let name = try directory.nextName()
@@ -184,7 +197,8 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     /// Stops the replica: it applies nothing more, and its calls throw this error.
     ///
     /// If the error shows that the state is wrong, the replica's directory is marked, so that the next start sets the
-    /// store aside and rebuilds the state from a snapshot or from the log.
+    /// store aside and rebuilds the state from a snapshot or from the log. If no state has a majority, this one may be
+    /// the best, so the mark keeps the replica from starting instead.
     @discardableResult
     public func stop(_ error: HoldfastError) -> HoldfastError {
         let error = error.at(path)
@@ -193,7 +207,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
             return (opened.failure == nil, opened.name)
         }
         guard isFirst, error.code != .closed else { return error }
-        if error.code == .needsSnapshot || error.code == .digestMismatch {
+        if error.code == .digestMismatch, error.field == HoldfastError.majorityField {
+            try? directory.write(error.message, to: ReplicaDirectory.divergedMarker)
+        } else if error.code == .needsSnapshot || error.code == .digestMismatch {
             if error.code == .digestMismatch { try? directory.distrust(name) }
             try? directory.markNeedsSnapshot("\(error)")
         }
@@ -317,11 +333,11 @@ public final class FailoverStateMachine: OnDiskStateMachine {
 
     // MARK: Replacing the store
 
-    /// Creates a temporary directory on the replica's disk, and returns its path.
+    /// Creates a temporary directory on the replica's disk.
     ///
     /// The caller must remove the directory. After a crash, the replica removes it at its next start.
-    package func makeScratchDirectory() throws(HoldfastError) -> String {
-        try directory.makeScratch("copy.\(UInt64.random(in: 0...(.max)))")
+    package func makeScratchDirectory() throws(HoldfastError) -> ScratchDirectory {
+        try system { () throws(SystemError) in try ScratchDirectory(in: path) }
     }
 
     /// Replaces the store with a copy that has no free pages; no entries may be applied during the call.

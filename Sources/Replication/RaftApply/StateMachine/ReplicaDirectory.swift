@@ -12,6 +12,8 @@ struct ReplicaDirectory: Sendable {
     static let pointer = "CURRENT"
     private static let nextPointer = pointer + ".new"
     private static let marker = "NEEDS_SNAPSHOT"
+    /// The file that keeps a replica from starting after no state had a majority.
+    static let divergedMarker = "DIVERGED"
     private static let storePrefix = "store-"
     private static let scratchPrefix = "scratch-"
     /// The name prefix of a damaged or diverged store that the replica no longer uses, but keeps for diagnosis.
@@ -87,6 +89,13 @@ struct ReplicaDirectory: Sendable {
 
     func store(_ name: String) -> String { path + "/" + name }
 
+    /// The names of all stores in the directory, except those that were set aside.
+    func stores() throws(HoldfastError) -> [String] {
+        try system { () throws(SystemError) in try FileSystem.names(in: path) }.filter {
+            $0.hasPrefix(Self.storePrefix)
+        }
+    }
+
     /// Creates a temporary directory in place of an old one with this name, and returns its path.
     func makeScratch(_ name: String) throws(HoldfastError) -> String {
         let scratch = path + "/" + Self.scratchPrefix + name
@@ -98,6 +107,7 @@ struct ReplicaDirectory: Sendable {
     /// Removes old stores and temporary directories; only the process that has opened the current store may call this.
     func removeOthers(than name: String) {
         try? FileSystem.remove(path + "/" + Self.nextPointer)
+        ScratchDirectory.removeAbandoned(in: path)
         guard let names = try? FileSystem.names(in: path) else { return }
         for other in names where other != name {
             guard other.hasPrefix(Self.storePrefix) || other.hasPrefix(Self.scratchPrefix) else { continue }
@@ -111,7 +121,7 @@ struct ReplicaDirectory: Sendable {
     /// The reason why the replica must install a snapshot before it can continue; nil if it needs none.
     func reasonForSnapshot() throws(HoldfastError) -> String? { try text(of: Self.marker, atMost: 4096) }
 
-    /// Durably creates the file `NEEDS_SNAPSHOT`, which makes the replica set its store aside at the next start.
+    /// Durably creates the file `NEEDS_SNAPSHOT`, which asks the next start to replace the store.
     func markNeedsSnapshot(_ reason: String) throws(HoldfastError) {
         guard !FileSystem.exists(path + "/" + Self.marker) else { return }
         try system { () throws(SystemError) in
@@ -136,11 +146,11 @@ struct ReplicaDirectory: Sendable {
     private func number(of store: String) -> Substring { store.dropFirst(Self.storePrefix.count) }
 
     /// Renames the current store, so that the replica starts with an empty one.
-    func setAside(_ name: String) throws(HoldfastError) {
-        let number = number(of: name)
+    func setAside() throws(HoldfastError) {
+        let name = try current()
         try system { () throws(SystemError) in
-            if FileSystem.exists(path + "/" + name) {
-                try FileSystem.rename(path + "/" + name, to: path + "/" + Self.setAsidePrefix + number)
+            if let name, FileSystem.exists(store(name)) {
+                try FileSystem.rename(store(name), to: path + "/" + Self.setAsidePrefix + number(of: name))
             }
             if FileSystem.exists(path + "/" + Self.pointer) { try FileSystem.remove(path + "/" + Self.pointer) }
             try FileSystem.syncDirectory(path)

@@ -1,5 +1,6 @@
 package import Holdfast
 package import Logging
+package import Platform
 package import RaftApply
 
 /// The store behind the HTTP API: a local one, or a replica.
@@ -23,7 +24,7 @@ package protocol Backend: Sendable {
     func view(_ consistency: ReadConsistency) async throws(HoldfastError) -> ReplicaView
 
     /// Creates a temporary directory for a copy of the store, which the caller removes.
-    func makeRoomForCopy() async throws(HoldfastError) -> String
+    func makeRoomForCopy() async throws(HoldfastError) -> ScratchDirectory
 
     /// Creates the store for the first `/configure` request; returns false if the store already exists.
     func create(_ change: () throws -> DeploymentChange) async throws -> Bool

@@ -1,7 +1,7 @@
 private import FoundationEssentials
 package import Holdfast
 package import Logging
-private import Platform
+package import Platform
 package import RaftApply
 
 /// A standalone store in the node's directory.
@@ -19,6 +19,7 @@ package final class LocalBackend: Backend {
     /// Opens the store at `path` if there is one.
     package init(_ name: String, at path: String, options: StoreOptions) async throws(HoldfastError) {
         (self.name, self.path, self.options) = (name, path, options)
+        ScratchDirectory.removeAbandoned(in: Self.scratchParent)
         try await openIfPresent()
     }
 
@@ -43,15 +44,14 @@ package final class LocalBackend: Backend {
         return try await target.read { (view) throws(HoldfastError) in try ReplicaView(view, index: 0) }
     }
 
-    /// Creates a temporary directory for a copy of the store in `TMPDIR`, or else in `/var/tmp`.
+    /// The directory for temporary copies of the store: `TMPDIR`, or else `/var/tmp`.
     ///
     /// The store's own directory must hold no other files, and `/tmp` is often a tmpfs, which would keep the copy in
     /// memory.
-    package func makeRoomForCopy() throws(HoldfastError) -> String {
-        let parent = ProcessInfo.processInfo.environment["TMPDIR"] ?? "/var/tmp"
-        let scratch = parent + "/holdfast-backup-\(UInt64.random(in: 0...(.max)))"
-        try system { () throws(SystemError) in try FileSystem.makeDirectory(scratch) }
-        return scratch
+    private static var scratchParent: String { ProcessInfo.processInfo.environment["TMPDIR"] ?? "/var/tmp" }
+
+    package func makeRoomForCopy() throws(HoldfastError) -> ScratchDirectory {
+        try system { () throws(SystemError) in try ScratchDirectory(in: Self.scratchParent) }
     }
 
     package func create(_ change: () throws -> DeploymentChange) async throws -> Bool {

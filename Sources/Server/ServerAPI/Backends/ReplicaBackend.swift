@@ -1,5 +1,6 @@
 package import Holdfast
 package import Logging
+package import Platform
 package import RaftApply
 package import TextFormats
 
@@ -45,7 +46,7 @@ package struct ReplicaBackend: Backend {
         try await controller.view(consistency)
     }
 
-    package func makeRoomForCopy() async throws(HoldfastError) -> String {
+    package func makeRoomForCopy() async throws(HoldfastError) -> ScratchDirectory {
         try await replica.checkRoomForSnapshot()
         return try replica.stateMachine.makeScratchDirectory()
     }

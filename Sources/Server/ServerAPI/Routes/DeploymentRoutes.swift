@@ -52,7 +52,8 @@ extension Route {
             returns: .lines(
                 .event + [
                     "by?": .text, "reason?": .text, "entries?": .count, "first?": .count, "last?": .count,
-                    "target?": .text,
+                    "target?": .text, "mode?": .text, "sourceUUID?": .text, "sourceEpoch?": .count,
+                    "sourceAtMs?": .integer,
                 ]
             )
         ) { api, request in

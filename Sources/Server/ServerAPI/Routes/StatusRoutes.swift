@@ -95,7 +95,7 @@ extension Route {
         "lastIndex?": .count,
         "log?": ["endpoints": .list(.text), "prefix": .text, "writeFailure?": .text], "leader?": .text,
         "epoch?": .count,
-        "actingPrimary?": .region, "configuration?": .configuration,
+        "actingPrimary?": .region, "configuration?": .configuration, "awaitsPrimary?": .flag,
         "replicas": .list([
             "member": .text, "address?": .text, "syncedIndex": .count, "lag": .count, "silentMs": .integer,
             "disk?": ["freeBytes": .count, "totalBytes": .count, "reserveBytes": .count, "isWaiting": .flag],

@@ -48,10 +48,10 @@ extension Route {
         ) { api, _ in
             _ = try await api.backend.deployment(.linearizable)
             let scratch = try await api.backend.makeRoomForCopy()
-            defer { try? FileSystem.removeTree(scratch) }
+            defer { scratch.remove() }
             let now = Timestamp(milliseconds: System.wallMilliseconds)
-            try await api.backend.requireTarget().store.writeSnapshot(to: scratch + "/backup", as: .backup(now))
-            return try .file(at: scratch + "/backup/" + DataFile.name)
+            try await api.backend.requireTarget().store.writeSnapshot(to: scratch.path + "/backup", as: .backup(now))
+            return try .file(at: scratch.path + "/backup/" + DataFile.name)
         },
     ]
 

@@ -99,6 +99,8 @@ package struct ClusterStatus: Decodable {
     var leader: String?
     var epoch: UInt64?
     var actingPrimary: String?
+    /// Whether the deployment was restored from before a change of primary, and grants no lease yet.
+    var awaitsPrimary: Bool?
     var configuration: Configuration?
     var replicas: [Replica]
     var regions: [Region]

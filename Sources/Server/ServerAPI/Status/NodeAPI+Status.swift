@@ -31,7 +31,7 @@ extension NodeAPI {
             "leader": leader.json,
             "epoch": (machine?.epoch).json, "actingPrimary": (machine?.actingPrimary).json,
             "configuration": (machine?.configuration.json).json, "replicas": progress?.members.map(\.json) ?? [],
-            "regions": regions,
+            "regions": regions, "awaitsPrimary": machine?.leases.awaitsPrimary,
             "mode": replicated == nil ? "local" : "replicated", "version": server.version,
             "needsCredentials": server.needsCredentials, "exposure": server.exposure,
             "credentialsProblem": server.credentialsProblem,

@@ -58,6 +58,11 @@ extension ClusterStatus {
             )
         }
         problems += replicas.compactMap { problem($0, address) }
+        // With write-ahead replication, the reset of the log finds the primary without an operator.
+        if awaitsPrimary == true, regions.allSatisfy({ $0.database == nil }) {
+            let command = "curl -d '' \(quoted(address + "/clear-resync?region=REGION"))"
+            problems.append(Problem(text: FailoverMachine.namingAdvice, advice: command))
+        }
         if epoch == nil {
             problems.append(
                 Problem(
@@ -146,7 +151,7 @@ extension ClusterStatus {
         // Do not report a secondary as silent if its delivery failure is reported, which already explains the silence.
         // Likewise, the diagnosis of a region's database replaces the general advice to resynchronise.
         let silence = region.region == actingPrimary || !found.contains(.sendsFail) ? ifFound(.silent, silent) : nil
-        let resync = database(region, address) ?? ifFound(.needsResync, resync)
+        let resync = database(region, address) ?? (awaitsPrimary == true ? nil : ifFound(.needsResync, resync))
         return [
             silence, ifFound(.awaitsReadmission, readmission), delivery, ifFound(.nearLimit, limit),
             ifFound(.deadLetters, dead), resync,

@@ -25,8 +25,8 @@ package enum MachineRows {
 
     /// The key of the row of the leases.
     ///
-    /// A store has this row if it uses leases. A replica's store also has it once it has begun its first failover or
-    /// switchover.
+    /// A store has this row if it uses leases or awaits its primary. A replica's store also has it once it has begun its
+    /// first failover or switchover.
     package static let leasesKey = Key.controller(ControllerRows.Name.leases.rawValue)
 
     private static func storeLeases(
@@ -37,14 +37,15 @@ package enum MachineRows {
         let (core, record) = (transaction.core, snapshot.leases)
         // Without leases, a standalone store may lose a pending failover in a crash. Replicas must store it, because
         // their states have to be identical.
-        if record.needsClosing || core.isReplicated && record.closings > 0 {
+        if record.needsRow || core.isReplicated && record.closings > 0 {
             let fields = ControllerRows.leases(snapshot.configuration.leaseMilliseconds, record)
             try transaction.put(fields, key: leasesKey, in: .controller)
-        } else if stored?.leases.needsClosing == true {
+        } else if stored?.leases.needsRow == true {
             try transaction.delete(leasesKey, in: .controller)
         }
-        guard core.superblock.hasLeases != record.needsClosing else { return }
-        (core.superblock.hasLeases, core.superblockChanged) = (record.needsClosing, true)
+        let features = core.superblock.incompatibleFeatures
+        core.superblock.setFeatures(for: record)
+        if core.superblock.incompatibleFeatures != features { core.superblockChanged = true }
     }
 
     /// Reads the snapshot that ``store(_:over:_:)`` wrote, for the regions that the store has.

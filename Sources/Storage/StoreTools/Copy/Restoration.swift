@@ -1,3 +1,4 @@
+private import Platform
 internal import RegionFailover
 package import ReplayFormat
 internal import ReplayStore
@@ -8,8 +9,12 @@ package struct Restoration: Sendable, Hashable {
     package struct Log: Sendable, Hashable {
         let cluster: [UInt8]
         let applied: RaftRows.Applied
+        /// The replicas' row `clock`, which only adjusts the age of entries: their time comes from the log.
+        let clock: StoreClock?
 
-        package init(cluster: [UInt8], applied: RaftRows.Applied) { (self.cluster, self.applied) = (cluster, applied) }
+        package init(cluster: [UInt8], applied: RaftRows.Applied, clock: StoreClock?) {
+            (self.cluster, self.applied, self.clock) = (cluster, applied, clock)
+        }
     }
 
     private let identity: StoreID
@@ -22,13 +27,38 @@ package struct Restoration: Sendable, Hashable {
 
     package init(_ identity: StoreID, epochSeen: UInt64?) { (self.identity, self.epochSeen) = (identity, epochSeen) }
 
+    /// The failover state of the new store, given that of the source.
+    private func restored(_ source: FailoverMachine.Snapshot) throws(HoldfastError) -> FailoverMachine.Snapshot {
+        guard let epochSeen else { return source }
+        let highest = max(epochSeen, source.epoch)
+        guard highest < .max else {
+            throw HoldfastError(code: .invalidConfiguration, message: "No epoch is greater than \(highest).")
+        }
+        var machine = source
+        machine.epoch = highest + 1
+        // A later epoch means that the source's roles are out of date. So is a change that was pending in it, which
+        // would otherwise complete by itself and promote a region.
+        if epochSeen > source.epoch { (machine.leases.awaitsPrimary, machine.leases.closing) = (true, nil) }
+        return machine
+    }
+
+    /// Adds this restore to the history of the source, which `view` reads.
+    func record(in kept: inout RetainedChanges, of view: borrowing StoreView) throws(HoldfastError) {
+        guard let source = try view.deployment() else { return }
+        let now = max(source.time, Timestamp(milliseconds: System.wallMilliseconds))
+        var record = RestoreRecord(of: view.superblock, source, nextEvent: try view.historyState().next, at: now)
+        (record.epoch, record.isMigration, record.isReplicated) = (
+            try restored(source).epoch, !mayLackWrites, log != nil
+        )
+        kept.add(record)
+    }
+
     func change(_ superblock: inout Superblock, of view: borrowing StoreView) throws(HoldfastError) {
         (superblock.store, superblock.backedUp) = (identity, nil)
+        if let source = try view.deployment() { superblock.setFeatures(for: try restored(source).leases) }
         if let log {
             superblock.mode = .replicated(cluster: log.cluster)
-            // A replica takes its time from the log, so the clock row is dropped. Keep it only if the clock was set
-            // back, because nothing else explains entries whose times are out of order.
-            if superblock.clock?.isSetBack != true { superblock.clock = nil }
+            superblock.clock = log.clock
         } else if try !view.hasNoDeployment() {
             // A replica that was never configured keeps its mode, because a local store needs a configuration.
             superblock.mode = .local
@@ -36,34 +66,43 @@ package struct Restoration: Sendable, Hashable {
     }
 
     /// Returns the rows to overwrite in the finished copy, which `view` reads.
-    func rows(replacing view: borrowing StoreView) throws(HoldfastError) -> [(
+    func rows(replacing view: borrowing StoreView, copiedFrom original: StoreID) throws(HoldfastError) -> [(
         table: Table, key: [UInt8], fields: [UInt8]
     )] {
-        guard try !view.hasNoDeployment() else { return [] }
-        let regions = try view.regionRows()
-        let snapshot = try MachineRows.load(regions.map(\.0), rows: try view.machineRows())
-        let machine: FailoverMachine
-        do throws(FailoverError) {
-            machine = try FailoverMachine(restoring: snapshot)
-        } catch {
-            throw HoldfastError(error)
-        }
+        guard let source = try view.deployment() else { return [] }
+        let machine = try restored(source)
         var rows: [(table: Table, key: [UInt8], fields: [UInt8])] = []
         if let log { rows.append((.raft, RaftRows.appliedKey, log.applied.encoded())) }
-        // Mark every region except the primary as needing a resync, because the backup may lack writes for it.
-        // Write-ahead replication does not need the mark, because each database reports its own log position.
-        if mayLackWrites, !view.superblock.hasWAL {
-            for (region, var row) in regions where region != machine.actingPrimary {
+        rows += MachineRows.rows(machine, over: source).map { (.controller, $0.key, $0.fields) }
+        if machine.leases != source.leases {
+            let fields = ControllerRows.leases(machine.configuration.leaseMilliseconds, machine.leases)
+            rows.append((.controller, MachineRows.leasesKey, fields))
+        }
+        if view.superblock.hasWAL {
+            // A write-ahead log that names another store is reset, which finds the databases that need a resync. Only a
+            // complete log may continue in the new store.
+            if !mayLackWrites, let fields = try view.row(WALState.key, in: .controller) {
+                var wal = try StoreRewrite.verified(.controller) { () throws(FormatError) in
+                    try WALState(decoding: fields.span)
+                }
+                if wal.store == original { wal.store = identity }
+                rows.append((.controller, WALState.key, wal.encoded()))
+            }
+        } else if mayLackWrites {
+            // Every region may lack the later writes, except the primary that made them, if that is known.
+            let primary = machine.leases.awaitsPrimary ? nil : machine.regions.first(where: \.role.isActingPrimary)
+            for (region, var row) in try view.regionRows() where region != primary?.region {
                 row.needsResync = true
                 rows.append((.regions, Key.region(region), row.encoded()))
             }
         }
-        guard let epochSeen else { return rows }
-        let (epoch, isTooGreat) = max(epochSeen, snapshot.epoch).addingReportingOverflow(1)
-        guard !isTooGreat else {
-            throw HoldfastError(code: .invalidConfiguration, message: "No epoch is greater than \(epochSeen).")
-        }
-        rows.append((.controller, Key.controller(ControllerRows.Name.epoch.rawValue), ControllerRows.number(epoch)))
         return rows
+    }
+}
+
+extension StoreView {
+    /// The failover state; nil for a replica that was never configured.
+    func deployment() throws(HoldfastError) -> FailoverMachine.Snapshot? {
+        try hasNoDeployment() ? nil : try MachineRows.load(try regionRows().map(\.0), rows: try machineRows())
     }
 }

@@ -35,18 +35,20 @@ package enum StoreBackup {
     /// reports its own log position.
     ///
     /// `epochSeen`: The greatest epoch that any region or receiver has seen. The new store gets a greater one. If this
-    /// is nil, the store keeps the backup's epoch.
+    /// is nil, the store keeps the backup's epoch. If it is above the backup's, the primary is marked too, and the
+    /// store grants no lease until an operator has named the region with the newest data.
+    /// `mayLackWrites`: False if the source has every acknowledged write. Then no region is marked, and a write-ahead
+    /// log continues.
     package static func restore(
         _ backup: String,
         to destination: String,
         as identity: StoreID,
-        epochSeen: UInt64? = nil
+        epochSeen: UInt64? = nil,
+        mayLackWrites: Bool = true
     ) throws(HoldfastError) -> StoreCompact.Report {
-        let report = try StoreCompact.copy(
-            from: backup,
-            to: destination,
-            Rewriting(.restored(Restoration(identity, epochSeen: epochSeen)))
-        )
+        var restoration = Restoration(identity, epochSeen: epochSeen)
+        restoration.mayLackWrites = mayLackWrites
+        let report = try StoreCompact.copy(from: backup, to: destination, Rewriting(.restored(restoration)))
         FaultPoint.reach(.restore)
         return report
     }

@@ -30,7 +30,8 @@ package enum StoreCompact {
     /// Copies the store at `source` to a new one at `destination`.
     ///
     /// The source is not changed, and may be in use: the copy has its state as of one commit. On return, the copy is
-    /// verified and on the disk. If this throws, nothing is left at `destination`.
+    /// verified and on the disk. If this throws, nothing is left at `destination`. An incomplete copy that a killed
+    /// process has left there is replaced.
     package static func copy(
         from source: String,
         to destination: String,
@@ -38,6 +39,7 @@ package enum StoreCompact {
     ) throws(HoldfastError) -> Report {
         let reader = try StoreReader.open(source, by: .transaction)
         do throws(HoldfastError) {
+            try StoreDestination.removeUnfinished(destination)
             return try write(reader, destination, DataFile.name, rewriting)
         } catch {
             throw explained(error, destination)
@@ -114,17 +116,20 @@ package enum StoreCompact {
         let before = try reader.fileSize()
         let builder = try StoreBuilder(destination, file: file)
         let codec = reader.codec
-        let (rewritten, superblock, carried) = try reader.withSnapshot { (view) throws(HoldfastError) in
+        let (rewritten, superblock, carried, source) = try reader.withSnapshot { (view) throws(HoldfastError) in
             var rewrite = StoreRewrite(rewriting: rewriting, codec: codec)
             let superblock = try rewrite.copy(view, to: builder)
-            return (rewrite.report, superblock, try CarriedRows(view, withLog: rewriting.keepsLog))
+            let carried = try CarriedRows(view, withLog: rewriting.keepsLog)
+            return (rewrite.report, superblock, carried, view.superblock.store)
         }
         try verify(destination, file, superblock, carried)
         FaultPoint.reach(.buildProve)
-        if case .restored(let restoration) = rewriting.purpose {
+        if let restoration = rewriting.restoration {
             let written = try StoreReader.open(destination, file: file, isComplete: false)
             try builder.replace(
-                try written.withSnapshot { (view) throws(HoldfastError) in try restoration.rows(replacing: view) }
+                try written.withSnapshot { (view) throws(HoldfastError) in
+                    try restoration.rows(replacing: view, copiedFrom: source)
+                }
             )
         }
         try builder.complete()

@@ -87,6 +87,34 @@ final class StoreDestination {
         self.held = nil
     }
 
+    /// Removes the data file that a killed process has left incomplete at `path`, if there is one.
+    ///
+    /// The file must be empty or marked as incomplete, and LOCK must confirm that the directory never had a store, so
+    /// that a damaged store is not mistaken for such a file.
+    static func removeUnfinished(_ path: String) throws(HoldfastError) {
+        let data = path + "/" + DataFile.name
+        guard FileSystem.exists(data), FileSystem.exists(path + "/LOCK"), !DirectoryLock.hadStore(in: path) else {
+            return
+        }
+        do throws(HoldfastError) {
+            _ = try StoreReader.open(path)
+            return
+        } catch {
+            let isEmpty = error.code == .notFound && (try? File(regular: data, O_RDONLY).size()) ?? .max <= emptyBytes
+            guard error.code == .incomplete || isEmpty else { return }
+        }
+        try system { () throws(SystemError) in
+            guard try FileSystem.names(in: path).allSatisfy(["LOCK", DataFile.name, "lock.mdb"].contains),
+                case .held(let lock) = try DirectoryLock.attempt(path, beside: data), !lock.hadStore
+            else { return }
+            defer { withExtendedLifetime(lock) {} }
+            for file in [path + "/lock.mdb", data] where FileSystem.exists(file) { try FileSystem.remove(file) }
+        }
+    }
+
+    /// The size of a data file that has only LMDB's two meta pages.
+    private static let emptyBytes: Int64 = 8192
+
     /// Throws if the directory has files other than LOCK.
     private static func checkVacant(_ path: String) throws(HoldfastError) {
         let names = try system { () throws(SystemError) in try FileSystem.names(in: path) }

@@ -28,7 +28,9 @@ package struct Rewriting: Sendable {
     package init(_ purpose: Purpose = .same) { self.purpose = purpose }
 
     /// Whether the copy has the table `raft` of the source; a restored store does not belong to the source's log.
-    var keepsLog: Bool { if case .restored = purpose { false } else { true } }
+    var keepsLog: Bool { restoration == nil }
+
+    var restoration: Restoration? { if case .restored(let restoration) = purpose { restoration } else { nil } }
 
     /// The default zstd level for merged blocks; it is higher than for an append, because latency does not matter here.
     static let mergeLevel = 3
@@ -110,7 +112,9 @@ struct StoreRewrite {
         }
         StoreProgress.note(.copy, total, of: total)
         let superblock = try superblock(of: view)
-        try builder.finish(superblock, view.retainedChanges())
+        var kept = view.retainedChanges()
+        try rewriting.restoration?.record(in: &kept, of: view)
+        try builder.finish(superblock, kept)
         return superblock
     }
 

@@ -76,9 +76,9 @@ struct Recovery {
         // Carry the lease duration over to the rebuilt state, because services rely on leases staying enabled.
         var leased = configuration
         let lease = rows.controller[MachineRows.leasesKey].flatMap { fields in
-            try? ControllerRows.leases(decoding: fields.span).0
+            try? ControllerRows.leases(decoding: fields.span)
         }
-        leased.leaseMilliseconds = lease.flatMap {
+        leased.leaseMilliseconds = lease?.0.flatMap {
             FailoverConfiguration.leaseMillisecondsRange.contains($0) ? $0 : nil
         }
         do throws(FailoverError) {
@@ -86,6 +86,7 @@ struct Recovery {
         } catch {
             throw HoldfastError(error)
         }
+        snapshot.leases.awaitsPrimary = lease?.1.awaitsPrimary ?? false
         // The epoch is a fencing token and must never decrease, so use one above the greatest known epoch.
         snapshot.epoch = epochMax == .max ? .max : epochMax + 1
         return (try withUnnamed(snapshot), true)
@@ -173,7 +174,7 @@ struct Recovery {
         for (key, value) in rows.raft { try loader.add(table: .raft, key: key, value: value) }
         var superblock = rows.newSuperblock(store: store, now: now)
         superblock.nextQueue = next
-        superblock.hasLeases = snapshot.leases.needsClosing
+        superblock.setFeatures(for: snapshot.leases)
         for (name, fields) in superblock.encoded() {
             try loader.put(fields, key: Key.text(name.rawValue), in: .superblock)
         }
@@ -218,7 +219,7 @@ struct Recovery {
         }
         for (key, value) in MachineRows.rows(snapshot) { fields[key] = value }
         let leases = ControllerRows.leases(snapshot.configuration.leaseMilliseconds, snapshot.leases)
-        fields[MachineRows.leasesKey] = snapshot.leases.needsClosing ? leases : nil
+        fields[MachineRows.leasesKey] = snapshot.leases.needsRow ? leases : nil
         let kept = rows.history.keys.sorted().suffix(snapshot.configuration.historyCapacity)
         let last = kept.last ?? 0
         let eventsKey = Key.controller(ControllerRows.Name.events.rawValue)

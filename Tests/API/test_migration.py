@@ -1,0 +1,87 @@
+"""A migration between a local store and replicas keeps everything, or is refused."""
+
+import signal
+
+from harness import DEPLOYMENT, tool, until, writes
+from test_restore import RestoringTest
+
+
+class MigrationTest(RestoringTest):
+    def limit(self, *words: object) -> None:
+        self.succeeds(tool("region", "limits", *words, "--yes"))
+
+    def test_refuses_each_byte_limit_that_replicas_would_exceed(self) -> None:
+        for overflow, effect in ("dropOldest", "drop entries of"), ("reject", "reject appends for"):
+            for option in ["--region", "eu", "--bytes"], ["--total-bytes"]:
+                store = overflow + option[-1]
+                words = [store, "--to", f"{store}-1", "--prefix", f"{store}/"]
+                tool("init", store, "--local", "us", "--regions", "us,eu")
+                self.succeeds(tool("append", store, "--region", "eu", stdin=writes([1, 2], value="v" * 20_000)))
+                self.limit(store, "--region", "eu", "--overflow", overflow)
+                # The queue fits into this total, but not beside the share that is reserved for the other region.
+                self.limit(store, *option, 10_000 if "--bytes" in option else 45_000)
+                self.assertIn(f"would {effect} region 'eu'", self.restore(*words).stderr)
+                self.limit(store, *option, 60_000)
+                self.assertIn("has 2 queued writes", self.succeeds(self.restore(*words)))
+
+    def test_downtime_still_does_not_count_towards_an_age_limit(self) -> None:
+        # The fixture's entries were queued years ago, before a reboot.
+        self.unpack("leases")
+        self.limit("leases", "--region", "eu", "--age", "1h", "--overflow", "dropOldest")
+        self.succeeds(self.restore("leases", "--to", "r1"))
+        nodes = [self.replica(), self.replica(name="r2")]
+        until(lambda: nodes[1].ask("GET", "/ready").status == 200)
+        nodes[0].post("/append?region=eu", writes([4]))
+        self.assertEqual([node.queue("eu")["entries"] for node in nodes], [4, 4])
+
+    def test_a_write_ahead_log_continues_in_both_directions(self) -> None:
+        def log(store: str) -> list[object]:
+            status = [(row["region"], row["index"]) for row in self.rows("replication", "status", store)]
+            return [status, self.marked(store), self.rows("records", store)]
+
+        self.unpack("wal")
+        expected = log("wal")
+        self.assertIn("not up to date", self.restore("wal", "--to", "r1", "--epoch", 9).stderr)
+        self.succeeds(self.restore("wal", "--to", "r1"))
+        node = self.replica()
+        self.assertEqual(log(node.url), expected)
+        node.stop(signal.SIGTERM)
+        self.assertIn("add --up-to-date", tool("restore", "r1", "--to", "back", "--yes").stderr)
+        self.succeeds(tool("restore", "r1", "--to", "back", "--up-to-date", "--yes"))
+        self.assertEqual(log("back"), expected)
+
+        # A log that must be reset after a restore is still reset after a migration.
+        self.assertIn("is reset", self.succeeds(tool("restore", "back", "--to", "stale", "--yes")))
+        self.succeeds(self.restore("stale", "--to", "r2", "--prefix", "new/"))
+        self.assertEqual(log("r2"), log("stale"))
+        self.assertNotEqual(log("r2"), expected)
+        self.assertEqual(
+            [(row["event"], row["mode"], row["epoch"]) for row in self.rows("history", "r2")[-4:]],
+            [
+                ("migrated", "replicated", 2),
+                ("migrated", "local", 2),
+                ("restored", "local", 2),
+                ("migrated", "replicated", 3),
+            ],
+        )
+
+    def test_a_stopped_replica_becomes_a_local_store(self) -> None:
+        node = self.replica()
+        node.post("/configure", DEPLOYMENT)
+        for number in range(1, 11):
+            node.post("/append?region=eu", writes([number]))
+        words = ["restore", "r1", "--to", "data", "--epoch", 1, "--up-to-date", "--yes"]
+        self.assertEqual(tool(*words).returncode, 75)
+        node.stop()
+        self.assertIn("shut down cleanly", tool(*words).stderr)
+
+        # Each small write has a block of its own, so it is larger when stored than uncompressed.
+        for limit in 600, 60_000:
+            node.start()
+            node.post("/limits?region=eu", {"bytes": limit})
+            expected = self.rows("records", "r1")
+            node.stop(signal.SIGTERM)
+            self.assertEqual("would reject appends" in tool(*words).stderr, limit == 600)
+        self.assertEqual((len(expected), self.rows("records", "data"), self.marked("data")), (10, expected, []))
+        self.succeeds(tool("restore", "r1", "--to", "unsure", "--epoch", 1, "--yes"))
+        self.assertEqual((self.rows("records", "unsure"), self.marked("unsure")), (expected, ["ap", "eu"]))
