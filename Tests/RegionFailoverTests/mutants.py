@@ -46,7 +46,7 @@ MUTANTS = [
     ("resume: the last tick stays behind", MACHINE, "<<lastTick = lastTick?.moved(from: before, to: time)>>", None),
     # Leases
     ("lease: any region gets one", CLOSING, "guard <<region == actingPrimary>>, leases", "true"),
-    ("lease: granted during a closing", CLOSING, "actingPrimary, <<leases.closing == nil>> else", "true"),
+    ("lease: granted during a closing", CLOSING, "actingPrimary, <<leases.closing == nil>>,", "true"),
     ("lease: older commands promote", CLOSING, "guard <<leases.needsClosing>> else { return }", "false"),
     ("lease: any number will do", CLOSING, "leases.closing, <<closing.number == number>> else", "true"),
     ("lease: a number is used again", CLOSING, "<<leases.closings &+= 1>>", None),
