@@ -562,7 +562,7 @@ MUTANTS = [
     (
         "a log starts although writes of an outbox are queued",
         WAL + "WALCommand+Execute.swift",
-        "try transaction.checkQueuesAreEmpty(now: now)",
+        "throw .undelivered(queue, of: region)",
         "if !ON { @ }",
         "WALWriteTests/undelivered",
     ),

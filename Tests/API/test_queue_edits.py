@@ -260,6 +260,11 @@ class WriteAheadTest(ProgramTest):
             node.post("/configure", DEPLOYMENT)
             node.post("/link", "wal-start {}")
             self.assertIn("holdfast replication stop", node.ask("POST", "/append?region=eu", writes([1])).text)
+            backup, restored = f"{node.directory}-backup", f"{node.directory}-restored"
+            must("backup", node.url, "--to", backup)
+            must("restore", backup, "--to", restored, "--yes")
+            must("replication", "stop", restored, "--yes")
+            self.assertEqual([row["region"] for row in must("queues", restored) if row["needsResync"]], ["ap", "eu"])
             self.assertEqual(tool(*planned("replication", "stop", node.url)).returncode, 0)
             node.post("/append?region=eu", writes([1]))
             receiver.status = 200

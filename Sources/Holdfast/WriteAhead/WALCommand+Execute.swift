@@ -18,10 +18,7 @@ extension WALCommand {
         }
         switch self {
         case .start: return .events([])
-        case .stop:
-            if let (region, queue) = try transaction.firstBacklog(now: now) { throw .cannotStop(queue, of: region) }
-            try transaction.removeWAL()
-            return .events([])
+        case .stop: return .events(try transaction.stop(wal, now: now))
         case .reset(let expected, let nonce):
             return .events(expected ?? wal.id == wal.id ? try transaction.reset(wal, nonce: nonce, now: now) : [])
         case .append(let append, let frames):
@@ -116,6 +113,21 @@ extension StoreTransaction {
     fileprivate mutating func firstBacklog(now: Timestamp) throws(HoldfastError) -> (RegionID, QueueSummary)? {
         let backlogs = try summaries(now: now).filter { $0.value.entries > 0 || $0.value.dead > 0 }
         return backlogs.min { $0.key < $1.key }.map { ($0.key, $0.value) }
+    }
+
+    /// Ends write-ahead replication, unless a region has yet to apply entries of the log.
+    fileprivate mutating func stop(_ wal: WALState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
+        if let (region, queue) = try firstBacklog(now: now) { throw .cannotStop(queue, of: region) }
+        var events: [FailoverEvent] = []
+        // After a restore, or a reset of a log that was in use, only the end of the reset would show which databases
+        // lack entries.
+        if wal.head == nil, wal.isStale || wal.deployment != 0 {
+            for region in regions where region != currentLead.region {
+                events += try setNeedsResync(true, of: region, now: now)
+            }
+        }
+        try removeWAL()
+        return events
     }
 
     /// Starts a reset: gives the log a new ID, and clears its head, the queues and the resync flags (R9).
