@@ -40,6 +40,8 @@ jobs:
           - Tools/test --all
           - Tools/test --long
           - Tools/test --sanitizers
+          - Tests/Histories/run --setup local --seconds 3600 --jobs 4
+          - Tests/Histories/run --setup replicas --seconds 3600 --jobs 4
           # This also builds the tests without the trait Etcd, which .ci/run does not.
           - Tools/test && HOLDFAST_SEED=0 Tests/mutants.py && HOLDFAST_SEED=0 Tests/RegionFailoverTests/mutants.py
     env:

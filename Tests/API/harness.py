@@ -74,6 +74,24 @@ def ask_socket(directory: pathlib.Path, *messages: str) -> str:
         return answer.decode()
 
 
+def start_etcd(directory: pathlib.Path) -> tuple[subprocess.Popen[bytes], str]:
+    """Starts a cluster of one member, and returns its process and its address."""
+    client, peer = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
+    options = {
+        "data-dir": directory,
+        "listen-client-urls": client,
+        "advertise-client-urls": client,
+        "listen-peer-urls": peer,
+        "initial-advertise-peer-urls": peer,
+        "initial-cluster": f"default={peer}",
+        "heartbeat-interval": 20,
+        "election-timeout": 200,
+    }
+    command = ["etcd", *(f"--{name}={value}" for name, value in options.items())]
+    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    return process, client.removeprefix("http://")
+
+
 class Response(NamedTuple):
     status: int
     type: str
@@ -226,19 +244,7 @@ class ProgramTest(unittest.TestCase):
         return receiver
 
     def _start_etcd(self) -> str:
-        client, peer = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
-        options = {
-            "data-dir": self.directory / "etcd",
-            "listen-client-urls": client,
-            "advertise-client-urls": client,
-            "listen-peer-urls": peer,
-            "initial-advertise-peer-urls": peer,
-            "initial-cluster": f"default={peer}",
-            "heartbeat-interval": 20,
-            "election-timeout": 200,
-        }
-        command = ["etcd", *(f"--{name}={value}" for name, value in options.items())]
-        self._etcd_process = process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        self.addCleanup(process.wait)
-        self.addCleanup(process.kill)
-        return client.removeprefix("http://")
+        self._etcd_process, address = start_etcd(self.directory / "etcd")
+        self.addCleanup(self._etcd_process.wait)
+        self.addCleanup(self._etcd_process.kill)
+        return address

@@ -1,0 +1,73 @@
+"""A few fixed operator histories. Tests/Histories/run plays any number of them."""
+
+import subprocess
+import sys
+import unittest
+
+from harness import ROOT, ProgramTest
+
+sys.path.append(str(ROOT / "Tests/Histories"))
+
+from actions import ACTIONS
+from entries import Arrival, Queue, Write
+from history import Outcome
+from inventory import UNCHANGING, routes, subcommands
+from oracle import Oracle, Requeue
+from sandbox import UNSHARE
+
+OLD, NEW = Write(1, "a", "put", 8), Write(2, "a", "put", 8)
+
+
+class HistoryTest(ProgramTest):
+    def play(self, setup: str, seeds: list[int]) -> None:
+        if subprocess.run([*UNSHARE, "true"], check=False).returncode != 0:
+            self.skipTest("A history needs user, mount, network and PID namespaces.")
+        for seed in seeds:
+            with self.subTest(seed=seed):
+                command = [f"{ROOT}/Tests/Histories/run", f"--setup={setup}", f"--seed={seed}", "--shrink=0"]
+                result = subprocess.run(command, capture_output=True, text=True, check=False)
+                self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
+
+    def test_every_command_that_changes_something_has_an_action(self) -> None:
+        commands = subcommands("holdfast") | subcommands("holdfast-node") | routes(self.local())
+        self.assertEqual(commands - UNCHANGING, {name for name, action in ACTIONS.items() if action.is_command})
+        self.assertEqual(UNCHANGING - commands, set())
+
+    def test_a_local_node_keeps_its_promises(self) -> None:
+        self.play("local", [8, 11, 14, 21, 24, 35, 47, 55])
+
+    def test_replicas_keep_their_promises(self) -> None:
+        self.play("replicas", [1, 15, 39, 49])
+
+
+class OracleTest(unittest.TestCase):
+    """Correct programs never make the oracle object, so these tests show that it still can."""
+
+    def setUp(self) -> None:
+        self.outcome = Outcome()
+        self.oracle = Oracle(self.outcome)
+        self.account = self.oracle.accounts["eu"]
+        self.account.offered, self.account.owed = {OLD, NEW}, {OLD, NEW}
+
+    def violations(self, *arrived: Write) -> list[str]:
+        self.oracle.audit({"eu": Queue()}, {"eu": [Arrival(write, time=2) for write in arrived]}, lambda _: [])
+        return list(self.outcome.violations)
+
+    def test_a_repeated_delivery_is_allowed(self) -> None:
+        self.assertEqual(self.violations(OLD, NEW, OLD), [])
+
+    def test_a_loss_beyond_the_announced_one_is_found(self) -> None:
+        self.account.notices.removed_count = 1
+        self.assertEqual(self.violations(), ["acknowledged writes vanish"])
+
+    def test_the_arrival_of_a_refused_write_is_found(self) -> None:
+        self.account.offered.remove(NEW)
+        self.assertEqual(self.violations(OLD, NEW), ["a write arrives that was refused or never sent"])
+
+    def test_the_arrival_of_a_deleted_write_is_found(self) -> None:
+        self.account.notices.deleted[OLD] = 1, "drop"
+        self.assertEqual(self.violations(OLD, NEW), ["a write arrives that drop reported as deleted"])
+
+    def test_an_old_value_is_found_even_if_the_new_one_arrives_again(self) -> None:
+        self.account.notices.requeues.append(Requeue("retry", "eu", has_warned=False))
+        self.assertEqual(self.violations(NEW, OLD, NEW), ["retry takes a key back without a warning"])

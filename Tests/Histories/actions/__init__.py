@@ -1,0 +1,18 @@
+"""Everything that can happen in a history. Importing a module registers its actions."""
+
+from actions import copies, edits, failover, faults, letters, moves, restores, settings, write_ahead, writes
+from actions.registry import ACTIONS
+
+__all__ = [
+    "ACTIONS",
+    "copies",
+    "edits",
+    "failover",
+    "faults",
+    "letters",
+    "moves",
+    "restores",
+    "settings",
+    "write_ahead",
+    "writes",
+]

@@ -1,0 +1,106 @@
+"""Commands that take entries out of a queue."""
+
+import collections
+import math
+import time
+
+from commands import Result, Row, Subcommand
+from entries import Queue, Write
+from history import Twist
+from session import Session
+
+from actions.registry import PLANNED, Topic, action
+from actions.writes import backlog
+
+
+def select(session: Session, entries: dict[int, Write]) -> Row:
+    """Random filters that match some of the entries."""
+    if not entries or session.dice.random() < 0.3:
+        return {"all": True}
+    first, last = sorted(session.dice.choices(list(entries), k=2))
+    filters: list[Row] = [{"key": entries[first].key}, {"position": sorted({first, last})}]
+    if not session.is_route:
+        filters += [{"from": first, "to": last}, {"kind": entries[first].kind}]
+    return session.dice.choice(filters)
+
+
+def backlog_to_edit(session: Session) -> str:
+    """The manual says to pause the replay before an edit, and half of the operators do."""
+    region = backlog(session)
+    if session.dice.random() < 0.5:
+        session.run("POST /pause", region=region, reason="edit")
+    return region
+
+
+def _check_frees_space(session: Session, result: Result) -> None:
+    """A replica whose disk is completely full applies nothing, but a local store keeps a reserve for this."""
+    if (
+        session.twist == Twist.FULL
+        and not session.deployment.is_replicated
+        and result.says(r"\b(full|space)\b")
+        and not result.is_ok
+    ):
+        session.outcome.violate(f"{session.action} cannot free space on a full disk", result.errors or result.output)
+
+
+def _note_deletion(session: Session, region: str, queue: Queue, chosen: dict[int, Write], result: Result) -> None:
+    notices, now = session.notices(region), time.monotonic()
+    if result.is_refused and result.says("Nothing was changed") and not result.says("Before that"):
+        return
+    notices.removed.update(chosen.values())
+    if not result.is_ok or result.count("dropped", "removed") != len(chosen):
+        return
+    if left := chosen.keys() & session.world.queue(region).held.keys():
+        session.outcome.violate(f"{session.action} leaves entries that it reported as deleted", sorted(left))
+    may_arrive_through = result.fields.get("mayArriveThrough", math.inf if result.fields.get("warning") else 0)
+    # After `move --as-new`, a queue can hold a write twice.
+    copies = collections.Counter(queue.held.values())
+    for position, write in chosen.items():
+        if position > may_arrive_through and copies[write] == 1:
+            notices.deleted[write] = now, session.action
+
+
+@action(Topic.EDITS, "holdfast drop", twists=PLANNED, weight=5)
+@action(Topic.LETTERS, "holdfast park", twists=PLANNED, weight=3)
+def drop_or_park(session: Session) -> None:
+    region = backlog_to_edit(session)
+    queue = session.world.queue(region)
+    if plan := session.run(session.action, region=region, **select(session, queue.entries)).plan:
+        result = session.apply(Subcommand(plan["next"]))
+        session.check_plan(plan["entries"], result.count("dropped", "parked"))
+        if session.action == "holdfast drop":
+            _note_deletion(session, region, queue, queue.at(plan["positions"]), result)
+            if plan["entries"] == len(queue.entries):
+                _check_frees_space(session, result)
+
+
+@action(Topic.EDITS, "POST /remove", weight=2)
+def remove(session: Session) -> None:
+    region, parks = backlog_to_edit(session), session.dice.random() < 0.3
+    queue = session.world.queue(region)
+    if queue.entries:
+        positions = session.dice.choices(list(queue.entries), k=3)
+        result = session.change(region=region, position=positions, park=parks)
+        if not parks and not result.is_refused:
+            _note_deletion(session, region, queue, {n: queue.entries[n] for n in positions}, result)
+
+
+@action(Topic.EDITS, "holdfast ack", "POST /acknowledge")
+def acknowledge(session: Session) -> None:
+    region = backlog(session)
+    if entries := session.world.queue(region).entries:
+        through = session.dice.choice(list(entries))
+        result = session.change(region=region, through=through)
+        _check_frees_space(session, result)
+        if not result.is_refused:
+            session.notices(region).removed |= {write for position, write in entries.items() if position <= through}
+
+
+@action(Topic.EDITS, "holdfast drain", "POST /drain")
+def drain(session: Session) -> None:
+    region, count = backlog(session), session.dice.choice([1, 5, 100])
+    result = session.change(session.node.directory, region=region, max=count)
+    rows = result.fields.get("entries", []) if session.is_route else result.rows
+    session.notices(region).removed |= {Write.decode(row) for row in rows}
+    if session.is_route and not result.is_certain:
+        session.notices(region).removed_count += count

@@ -1,0 +1,140 @@
+"""Steps that stop the deployment, and continue on a restored, migrated or rewritten store."""
+
+import math
+import signal
+
+from deployment import REGIONS
+from history import Twist
+from inventory import offers
+from session import Session
+from world import Backup
+
+from actions.copies import back_up, finish_readers, load_dump
+from actions.failover import request_lease
+from actions.registry import ALONE, Topic, action
+
+INTERRUPTIBLE = frozenset({Twist.SIGNAL})
+
+
+def _stop(session: Session, by: signal.Signals | None = None) -> None:
+    finish_readers(session)
+    session.world.audit()
+    session.deployment.stop(by or session.any_signal())
+
+
+def _continue_on(session: Session, store: str | None, is_replicated: bool = False) -> None:
+    """Starts the deployment on a new store, or on the old one if the command has failed."""
+    if store:
+        session.deployment.replace(store, is_replicated)
+        session.node = session.deployment.nodes[0]
+        session.world.failed_moves.clear()
+        session.world.oracle.lease_ends.clear()
+    session.deployment.start()
+
+
+def _expect_log_reset(session: Session) -> None:
+    """The manual says that a write-ahead store drops its queues after `restore`, `load` and `recover`."""
+    for region in REGIONS if session.world.has_log else []:
+        session.notices(region).removed_count = math.inf
+        session.world.is_unsettled = True
+
+
+def _create_store(session: Session, source: object, epoch: int | None, is_replicated: bool, *flags: str) -> str | None:
+    store = session.deployment.new_disk()
+    if is_replicated:
+        log = session.deployment.log_options(store)
+        command = session.command("holdfast-node restore", source, *log, to=store, epoch=epoch)
+    else:
+        command = session.command("holdfast restore", source, *flags, to=store, epoch=epoch, yes=True)
+    result = session.apply(command)
+    if is_replicated and not result.is_ok and not result.is_certain:
+        result = command.run(session.outcome)
+    # Replicas count bytes differently, so they may refuse a store because of its limits.
+    if result.is_refused and not result.says("limit"):
+        session.outcome.violate("a store cannot be restored", result.errors)
+    return store if result.is_ok else None
+
+
+@action(Topic.RESTORES, "holdfast restore", twists=INTERRUPTIBLE, weight=1.5)
+@action(Topic.RESTORES, "holdfast-node restore", twists=INTERRUPTIBLE, weight=1.5, setups=("replicas",))
+def restore(session: Session) -> None:
+    world = session.world
+    if not world.backups:
+        back_up(session)
+        return
+    backup, before = session.dice.choice(world.backups), world.state()
+    is_replicated = session.action == "holdfast-node restore"
+    _stop(session)
+    if not (store := _create_store(session, backup.path, before["epoch"], is_replicated)):
+        _continue_on(session, None)
+        return
+    for region in REGIONS:
+        world.oracle.check_arrivals(region, session.deployment.receivers[region].arrivals)
+        world.oracle.accounts[region].go_back()
+    _expect_log_reset(session)
+    _continue_on(session, store, is_replicated)
+    world.detect_log()
+    _expect_log_reset(session)
+    if not world.has_log:
+        _check_restored(session, backup, before["actingPrimary"])
+        if session.dice.random() < 0.7:
+            # This names the region with the newest data, if the store is waiting for that.
+            session.notices(before["actingPrimary"]).clears_mark = True
+            session.run("holdfast region clear-resync", store, region=before["actingPrimary"])
+
+
+def _check_restored(session: Session, backup: Backup, last_primary: str) -> None:
+    world = session.world
+    primary, trusted = world.state()["actingPrimary"], set(world.regions()) - world.marked_regions()
+    if not request_lease(session, primary).get("validMs"):
+        trusted.discard(primary)
+    if primary in trusted and primary != last_primary:
+        session.outcome.violate("a restore gives the lease to a former primary", f"{primary}, not {last_primary}")
+    for region in REGIONS:
+        # A region may lack the writes since the backup only if the store says so.
+        account = world.oracle.accounts[region]
+        account.owed = backup.writes[region] | (account.owed if region in trusted else set())
+
+
+@action(Topic.RESTORES, "migrate", twists=INTERRUPTIBLE, weight=1.5, setups=("replicas",))
+def migrate(session: Session) -> None:
+    """Goes from a local store to replicas, or back. Neither direction may lose a write."""
+    to_replicas, epoch = not session.deployment.is_replicated, session.world.state()["epoch"]
+    source, exceeded = session.deployment.nodes[0].directory, _exceeded_limits(session)
+    if to_replicas:
+        _stop(session)
+        _continue_on(session, _create_store(session, source, None, True), is_replicated=True)
+    else:
+        # Only after a clean shutdown are all the changes that a replica has applied in its files.
+        _stop(session, signal.SIGTERM)
+        flags = ["--up-to-date"] if offers("restore", "--up-to-date") else []
+        _continue_on(session, _create_store(session, source, epoch, False, *flags))
+    if newly_exceeded := _exceeded_limits(session) - exceeded:
+        session.outcome.violate("a migration takes queues beyond their limit", newly_exceeded)
+
+
+def _exceeded_limits(session: Session) -> set[str]:
+    rows = session.run("holdfast region limits", session.node.url).rows if session.world.has_limits else []
+    return {row["region"] or "total" for row in rows if row["storedBytes"] > (row["limitBytes"] or math.inf)}
+
+
+@action(Topic.MAINTENANCE, "holdfast load", "holdfast recover", twists=ALONE, setups=("local",))
+def rebuild(session: Session) -> None:
+    _stop(session)
+    store = session.deployment.new_disk()
+    if session.action == "holdfast load":
+        is_ok = load_dump(session, session.run("holdfast dump", session.node.directory).output, store)
+    else:
+        is_ok = session.change(session.node.directory, to=store).is_ok
+    _expect_log_reset(session)
+    _continue_on(session, store if is_ok else None)
+
+
+@action(Topic.MAINTENANCE, "holdfast compact", twists=INTERRUPTIBLE, weight=1.5, setups=("local",))
+@action(Topic.MAINTENANCE, "holdfast upgrade", twists=INTERRUPTIBLE, weight=0.3, setups=("local",))
+def rewrite_in_place(session: Session) -> None:
+    _stop(session)
+    compacts = session.action == "holdfast compact"
+    trains = compacts and session.dice.random() < 0.3
+    session.change(session.node.directory, inPlace=compacts, trainDictionary=trains, yes=True)
+    session.deployment.start()

@@ -1,0 +1,77 @@
+"""Write-ahead replication. While it is on, all appends of a history go to the log."""
+
+import math
+
+from commands import Subcommand
+from deployment import REGIONS, holds_within
+from history import Twist
+from inventory import offers
+from receiver import Mode
+from session import Session
+
+from actions.faults import let_drain
+from actions.registry import ALONE, PLANNED, Topic, action
+from actions.writes import append_to
+
+
+def _start_log(session: Session) -> bool:
+    """Lets the queues drain, and tries to start the log, unless it is running. Returns whether it is running now."""
+    world = session.world
+    if not world.has_log:
+        let_drain(session, REGIONS)
+        world.audit()
+        world.has_log = session.run("POST /link", body="wal-start {}").is_ok
+    return world.has_log
+
+
+@action(Topic.WRITE_AHEAD, "POST /link", twists=ALONE, weight=4)
+def write_to_log(session: Session) -> None:
+    if _start_log(session):
+        holds_within(1.5, lambda: append_to(session, [], 3))
+
+
+@action(Topic.WRITE_AHEAD, "holdfast replication reset", twists=PLANNED - {Twist.BESIDE})
+def reset(session: Session) -> None:
+    if _start_log(session) and (plan := session.run(session.action).plan):
+        planned = session.world.queues()
+        if not session.apply(Subcommand(plan["next"])).is_refused:
+            for region in REGIONS:
+                session.notices(region).removed.update(planned[region].entries.values())
+
+
+@action(Topic.WRITE_AHEAD, "holdfast replication skip", twists=PLANNED - {Twist.BESIDE})
+def skip(session: Session) -> None:
+    if not _start_log(session):
+        return
+    region = session.region()
+    session.set_receiver(region, Mode.DOWN)
+    if session.run("holdfast replication reset", yes=True).is_ok:
+        for each in REGIONS:
+            session.notices(each).removed_count = math.inf
+    if plan := session.run(session.action, region=region).plan:
+        session.apply(Subcommand(plan["next"]))
+
+
+@action(Topic.WRITE_AHEAD, "holdfast replication stop", twists=PLANNED - {Twist.BESIDE}, weight=1.5)
+def stop_log(session: Session) -> None:
+    if session.world.has_log and offers("replication", "stop"):
+        if session.dice.random() < 0.8:
+            let_drain(session, REGIONS)
+        if plan := session.run(session.action).plan:
+            session.apply(Subcommand(plan["next"]))
+            session.world.detect_log()
+
+
+@action(Topic.WRITE_AHEAD, "rebuild the marked databases", twists=ALONE)
+def rebuild_databases(session: Session) -> None:
+    world, receivers = session.world, session.deployment.receivers
+    if not world.has_log or not (marked := world.marked_regions()):
+        return
+    sources = [receivers[region].database for region in world.regions() if region not in marked]
+    if not sources and session.run("holdfast replication reset", yes=True).is_ok:
+        for region in marked:
+            session.notices(region).removed_count = math.inf
+    for region in marked if sources else []:
+        session.outcome.note(f"the database of {region} is rebuilt")
+        with receivers[region].changed:
+            receivers[region].database.copy(max(sources, key=lambda source: (source.log, len(source.writes))))

@@ -1,0 +1,125 @@
+"""The state that the steps of a history share, and the reads with which a user can observe the deployment."""
+
+import itertools
+import os
+import random
+import re
+import threading
+from typing import NamedTuple
+
+from commands import Row, Subcommand, parse_rows
+from deployment import REGIONS, SPARE, Deployment
+from entries import Queue, Write
+from harness import tool
+from history import History, Outcome
+from oracle import Oracle
+
+
+class Backup(NamedTuple):
+    path: str
+    # The writes that each region held both before and after the backup, which it must therefore contain.
+    writes: dict[str, set[Write]]
+
+
+class Move(NamedTuple):
+    command: Subcommand
+    source: str
+    target: str
+    has_warned: bool
+
+
+class World:
+    def __init__(self, history: History, outcome: Outcome, dice: random.Random) -> None:
+        self.outcome, self.oracle = outcome, Oracle(outcome)
+        self.deployment = Deployment(outcome, history.has_small_disks)
+        # Most steps work on one region, so that they meet.
+        self.favourite = dice.choice(["eu", "ap"])
+        self.write_numbers = itertools.count(1)
+        # The application sends one append at a time, so that the order of its writes is defined.
+        self.writer = threading.Lock()
+        self.appends: list[tuple[list[str], list[Write]]] = []
+        self.backups: list[Backup] = []
+        self.failed_moves: list[Move] = []
+        self.readers: list[Subcommand] = []
+        self.has_log, self.has_limits = False, False
+        # Whether a command of this step has an unknown outcome, and so may still take effect during the next one.
+        self.is_unsettled = False
+        self._queues: dict[str, tuple[object, Queue]] = {}
+
+    def state(self) -> Row:
+        return parse_rows(self.deployment.get("/state"))[0]
+
+    def regions(self) -> dict[str, Row]:
+        return {row["region"]: row for row in self.state()["regions"]}
+
+    def marked_regions(self) -> set[str]:
+        self.state()  # The metrics of a replica can be stale, unless a linearizable read has made it catch up.
+        return set(re.findall(r'holdfast_needs_resync\{region="(\w+)"\} 1', self.deployment.get("/metrics")))
+
+    def detect_log(self) -> None:
+        """Finds out whether the store uses write-ahead replication."""
+        self.has_log = tool("replication", "status", self.deployment.nodes[0].url).returncode == 0
+
+    def queue(self, region: str, regions: dict[str, Row] | None = None) -> Queue:
+        """Reads a queue, unless its counters and the node's process are those of the last read."""
+        if region == SPARE:
+            return self._spare_queue()
+        row = (regions or self.regions()).get(region)
+        if row is None:
+            self._queues.pop(region, None)
+            return Queue()
+        version = (row, self.deployment.nodes[0].process.pid)
+        known_version, queue = self._queues.get(region, (None, Queue()))
+        if known_version != version:
+            # The replay turns entries into dead letters meanwhile, so only this order of reads misses none.
+            entries = self._list(f"/batches?region={region}", row["next"])
+            queue = Queue(entries, self._list(f"/dlq?region={region}&values=base64", row["next"]), row["next"])
+            self._queues[region] = version, queue
+        return queue
+
+    def _list(self, path: str, end: int) -> dict[int, Write]:
+        found, start = {}, 1
+        while start < end and (page := parse_rows(self.deployment.get(f"{path}&from={start}&max=4096"))):
+            found.update({row["position"]: Write.decode(row) for row in page})
+            start = page[-1]["position"] + 1
+        return found
+
+    def _spare_queue(self) -> Queue:
+        if not os.path.exists(SPARE):
+            return Queue()
+        version = [file.stat().st_mtime_ns for file in os.scandir(SPARE) if "lock" not in file.name.lower()]
+        if SPARE not in self._queues or self._queues[SPARE][0] != version:
+            rows = parse_rows(tool("dump", SPARE, "--entries-only").stdout)
+            self._queues[SPARE] = version, Queue({row["position"]: Write.decode(row) for row in rows})
+        return self._queues[SPARE][1]
+
+    def queues(self) -> dict[str, Queue]:
+        """Reads all queues. It starts again if the request of an interrupted command adds entries meanwhile."""
+        while True:
+            regions = self.regions()
+            queues = {region: self.queue(region, regions) for region in [*REGIONS, SPARE]}
+            if all(queues[region].next_position == row["next"] for region, row in self.regions().items()):
+                return queues
+
+    def audit(self) -> None:
+        state, queues = self.state(), self.queues()
+        self.oracle.check_primary(state["epoch"], state["actingPrimary"])
+        receivers = self.deployment.receivers
+        for region, receiver in receivers.items():
+            # Under write-ahead replication, the full queue of a marked region drops entries whatever its policy.
+            self.oracle.accounts[region].may_overflow |= self.has_log and self.has_limits
+            # A rebuilt database has writes that were never delivered to it.
+            self.oracle.accounts[region].notices.removed.update(receiver.database.writes)
+        self.oracle.audit(queues, {region: each.arrivals for region, each in receivers.items()}, self._overflows)
+        if not self.is_unsettled:
+            self.oracle.end_step()
+        self.is_unsettled = False
+
+    def _overflows(self, region: str) -> list[Row]:
+        """A loss at a limit counts as reported if `lost` lists it and the region is marked."""
+        if not (self.has_log or self.oracle.accounts[region].notices.clears_mark or region in self.marked_regions()):
+            return []
+        rows = Subcommand("holdfast lost", self.deployment.nodes[0].url, "--region", region).run(self.outcome).rows
+        newest = max((row["queue"] for row in rows), default=0)
+        rows = [row for row in rows if row["queue"] == newest and row["reason"] in ("dropped", "expired")]
+        return [{"first": row["first"], "last": row["through"]} for row in rows]
