@@ -68,7 +68,7 @@ import TextFormats
             let clients = try (0..<64).map { _ in
                 let client = try SocketClient(path, greets: false)
                 // Both requests arrive together, so the client is never idle.
-                let requests = [#"hello {"version":1}"#, #"lead {"after":1,"waitMs":600000}"#]
+                let requests = [#"hello {"version":1}"#, #"lead {"after":1,"waitMs":60000}"#]
                 client.send(requests.flatMap(SocketClient.framed))
                 try #require(Self.code(client.answer()) == "ok")
                 return client
