@@ -231,6 +231,14 @@ class ProgramTest(unittest.TestCase):
         self._etcd = self._etcd or self._start_etcd()
         return self._etcd
 
+    def small_disk(self, name: str) -> list[object]:
+        """The wrapper that gives a node a disk of 32 MiB."""
+        if subprocess.run(["unshare", "-rm", "true"], check=False).returncode != 0:
+            self.skipTest("A small disk needs a mount namespace.")
+        (self.directory / name).mkdir()
+        script = 'mount -t tmpfs -o size=32m none "$0" && exec "$@"'
+        return ["unshare", "-rm", "sh", "-c", script, self.directory / name]
+
     def lose_etcd(self) -> None:
         self._etcd_process.kill()
         self._etcd_process.wait()

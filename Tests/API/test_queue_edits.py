@@ -9,7 +9,6 @@ import shutil
 import subprocess
 from typing import Any
 
-import test_replica_disks
 from harness import DEPLOYMENT, PROGRAMS, Node, ProgramTest, tool, until, writes
 
 EU = ("--region", "eu")
@@ -199,8 +198,6 @@ class RemovalTest(EditTest):
 
 
 class SmallDiskTest(ProgramTest):
-    small_disk = test_replica_disks.ReplicaDiskTest.small_disk
-
     def test_a_drop_frees_space_on_a_full_disk(self) -> None:
         node = self.local(wrapper=self.small_disk("local"))
         node.post("/configure", DEPLOYMENT)

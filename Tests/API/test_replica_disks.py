@@ -47,14 +47,6 @@ def fill(node: Node, leaving: int = 0) -> pathlib.Path:
 
 
 class ReplicaDiskTest(ProgramTest):
-    def small_disk(self, name: str) -> list[object]:
-        """The wrapper that gives a node a disk of 32 MiB."""
-        if subprocess.run(["unshare", "-rm", "true"], check=False).returncode != 0:
-            self.skipTest("A small disk needs a mount namespace.")
-        (self.directory / name).mkdir()
-        script = 'mount -t tmpfs -o size=32m none "$0" && exec "$@"'
-        return ["unshare", "-rm", "sh", "-c", script, self.directory / name]
-
     def test_equal_disks_fill_up_and_drain_without_a_restart(self) -> None:
         receiver = self.receiver()
         receiver.status = 503

@@ -93,7 +93,7 @@ struct OperatingTests {
         #expect(await NodeClient.ask(port, "POST", "/dlq/retry?region=eu&position=3")?.code == "notFound")
         receiver.relent()
         let retried = try await text(cluster, "POST", "/dlq/retry?region=eu&position=2")
-        #expect(retried.hasPrefix(#"{"region":"eu","retried":1,"dead":0"#))
+        #expect(retried.hasPrefix(#"{"region":"eu","retried":1,"#) && retried.contains(#""dead":0"#))
         try await until { receiver.taken.count >= 3 }
         #expect(receiver.taken == [1, 3, 2])
     }
