@@ -1,6 +1,7 @@
 """Dead letters."""
 
 import math
+import re
 
 from commands import Result, Row, Subcommand
 from deployment import holds_within
@@ -28,6 +29,14 @@ def _region_with_letters(session: Session) -> str:
     return region
 
 
+def _replaced_count(result: Result) -> float:
+    """How many letters a retry has dropped. If it fails halfway, only its message tells."""
+    if not result.is_certain:
+        return math.inf
+    partial = re.search(r"dropped before this error: (\d+)", result.output + result.errors)
+    return int(partial[1]) if partial else result.count("dropped")
+
+
 def _matches(filters: Row, queue: Queue, write: Write) -> bool:
     if "position" in filters:
         return any(queue.letters[position] == write for position in filters["position"])
@@ -52,11 +61,11 @@ def retry(session: Session) -> None:
     queue = session.world.queue(region)
     filters, choice = select(session, queue.letters), session.dice.choice(["", "", "dropReplaced", "force"])
     result = session.change(region=region, force=choice == "force", dropReplaced=choice == "dropReplaced", **filters)
-    if result.is_refused and result.says("Nothing was queued|replaced|partOfKey"):
+    if result.is_refused and result.says("Nothing was queued"):
         return
     notices = session.notices(region)
     if choice == "dropReplaced":
-        notices.removed_count += result.fields["dropped"] if result.is_ok and result.is_certain else math.inf
+        notices.removed_count += _replaced_count(result)
     has_warned = choice == "force" or warns_of_order(result)
     notices.requeues.append(Requeue(session.action, region, has_warned, lambda write: _matches(filters, queue, write)))
 
