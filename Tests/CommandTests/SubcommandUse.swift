@@ -32,6 +32,8 @@ struct SubcommandUse: Sendable {
     static func lasting(_ output: String) -> String {
         let names =
             /uuid|oldestMs|fileBytes|openedBy|message|action|next|store|storedBytes|compressionRatio|blocks|warning/
+        // Each restore has its own source and time.
+        let output = output.replacing(/"event":"restored"[^}]*/, with: #""event":"restored""#)
         return output.replacing(/"([A-Za-z]+)":("[^"]*"|[^,}]*)/) { member in
             member.output.1.wholeMatch(of: names) == nil ? member.output.0 : ""
         }

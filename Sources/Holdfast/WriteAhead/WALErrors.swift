@@ -30,7 +30,7 @@ extension HoldfastError {
             code: .illegalTransition,
             message: "Write-ahead replication cannot stop, because region '\(region)' has not applied \(queue.entries) "
                 + "entries of the log. Nothing was changed. Wait until it has, or discard them with "
-                + "'holdfast replication reset'.",
+                + "'holdfast replication reset STORE'.",
             region: region
         )
     }

@@ -221,7 +221,7 @@ package struct ClusterRestore: Sendable {
         }
         // A store that an earlier attempt has marked as moved passed this check then, and can no longer be changed.
         if found.isLocalStore {
-            try review.checkLimits(advice: "Raise the limits with 'holdfast region limits' first.")
+            try review.checkLimits(advice: "Raise the limits with 'holdfast region limits STORE' first.")
         } else if !moves {
             try review.checkLimits(advice: "Use 'holdfast restore', raise the limits of that store, and migrate it.")
         }

@@ -128,7 +128,7 @@ extension HoldfastError {
             message: "The store in '\(path)' must be rebuilt, but neither the log nor a running replica has the whole "
                 + "state. It may be the last copy, so it stays in place. Start a healthy replica, and then this one. If "
                 + "there is none, start a new cluster with 'holdfast-node restore', from a backup or from what "
-                + "'holdfast recover' saves of this store. The cause: \(reason)"
+                + "'holdfast recover STORE --to NEW' saves of this store. The cause: \(reason)"
         )
     }
 }

@@ -85,7 +85,7 @@ extension HoldfastError {
             code: .illegalTransition,
             text: "The store uses write-ahead replication, so it accepts writes only from a ReplicatedDatabase. "
                 + "\(ErrorText.nothingQueued). Stop the programs that use an outbox or append directly. If it was "
-                + "started by mistake, stop the program that started it, and run 'holdfast replication stop'."
+                + "started by mistake, stop the program that started it, and run 'holdfast replication stop STORE'."
         )
     }
 }
