@@ -3,9 +3,11 @@ import ArgumentParser
 import Foundation
 import Holdfast
 import Logging
+import NIOPosix
 import Platform
 import ServerAPI
 import TextFormats
+import ToolOptions
 import UnixSignals
 
 /// Runs a node with an HTTP API: on a local store, or as a replica.
@@ -16,7 +18,7 @@ struct Run: AsyncParsableCommand {
             Without --etcd, the node serves the local store in the directory. If there is none, the first POST \
             /configure creates it. With --etcd, the node is one of several replicas, and only the leader delivers the \
             queues. Each queue is delivered to the URL that --region or --config gives for its region. On SIGTERM, the \
-            node flushes everything to disk and exits.
+            node finishes the requests and sends that it has begun, and exits.
 
             If other machines can reach the HTTP API, protect it with a certificate and tokens. Otherwise, anyone who \
             can connect has full access. Certificate, token and configuration files are reloaded when they change, \
@@ -104,7 +106,8 @@ struct Run: AsyncParsableCommand {
             configuration: file,
             deliveries: Deliveries(file.receivers, logger),
             certificates: [credentials.certificate, replica.certificate].compactMap(\.self),
-            logger: logger
+            logger: logger,
+            loops: MultiThreadedEventLoopGroup(numberOfThreads: clients.threadCount)
         )
     }
 
@@ -137,6 +140,7 @@ struct Run: AsyncParsableCommand {
             group.addTask {
                 for await signal in signals {
                     node.logger.notice("Ending", metadata: ["holdfast.signal": "\(signal)"])
+                    await drain(node)
                     break
                 }
                 return true
@@ -149,6 +153,20 @@ struct Run: AsyncParsableCommand {
             return try await group.next() ?? true
         }
         if !isSignalled { throw ExitCode(70) }
+    }
+
+    /// Lets requests and sends finish, and sets the deadline of the whole shutdown.
+    private func drain(_ node: NodeProcess) async {
+        let delay = clients.shutdownDelay.milliseconds
+        // The last second is for giving up the leadership and closing the store. Exiting without either is safe: every
+        // acknowledged write is durable, and the leader's lease expires.
+        let seconds = Double(delay + Shutdown.graceMilliseconds) / 1000 + 1
+        Thread.detachNewThread {
+            Thread.sleep(forTimeInterval: seconds)
+            node.logger.warning("The shutdown has reached its deadline; exiting without waiting for etcd or the disk")
+            _exit(0)
+        }
+        await node.shutdown.run(delayMilliseconds: delay, watching: node.requests)
     }
 
     private func serve(_ node: NodeProcess) async throws {

@@ -82,12 +82,30 @@ package struct Exposition {
     /// Adds a metric with its samples, each a list of labels and a value.
     package mutating func add(_ name: String, _ kind: Kind, help: String, _ samples: [([(String, String)], Value)]) {
         guard !samples.isEmpty else { return }
-        let help = Self.escaped(help, quotes: false)
-        text += "# HELP \(name) \(help)\n# TYPE \(name) \(kind.rawValue)\n"
-        for (labels, value) in samples {
-            let list = labels.map { #"\#($0)="\#(Self.escaped($1, quotes: true))""# }.joined(separator: ",")
-            text += "\(name)\(list.isEmpty ? "" : "{\(list)}") \(value.text)\n"
+        describe(name, kind.rawValue, help)
+        for (labels, value) in samples { addSample(name, labels, value) }
+    }
+
+    /// Adds a metric that has a histogram for each list of labels.
+    package mutating func add(_ name: String, help: String, histograms: [([(String, String)], Histogram)]) {
+        guard !histograms.isEmpty else { return }
+        describe(name, "histogram", help)
+        for (labels, histogram) in histograms {
+            for (bound, count) in histogram.buckets {
+                addSample(name + "_bucket", labels + [("le", Value.real(bound).text)], .whole(count))
+            }
+            addSample(name + "_sum", labels, .real(histogram.sum))
+            addSample(name + "_count", labels, .whole(histogram.count))
         }
+    }
+
+    private mutating func describe(_ name: String, _ type: String, _ help: String) {
+        text += "# HELP \(name) \(Self.escaped(help, quotes: false))\n# TYPE \(name) \(type)\n"
+    }
+
+    private mutating func addSample(_ name: String, _ labels: [(String, String)], _ value: Value) {
+        let list = labels.map { #"\#($0)="\#(Self.escaped($1, quotes: true))""# }.joined(separator: ",")
+        text += "\(name)\(list.isEmpty ? "" : "{\(list)}") \(value.text)\n"
     }
 
     /// Escapes backslashes, line ends and, in labels, quotation marks.

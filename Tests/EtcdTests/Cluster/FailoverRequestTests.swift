@@ -2,8 +2,6 @@
 import TestSupport
 import Foundation
 @testable import HoldfastNode
-import HTTPTypes
-import Hummingbird
 import RegionFailover
 import Testing
 

@@ -3,8 +3,6 @@ import FoundationEssentials
 import Glibc
 @testable import HoldfastNode
 import HoldfastTesting
-import HTTPTypes
-import Hummingbird
 import Platform
 import RegionFailover
 import ServerAPI

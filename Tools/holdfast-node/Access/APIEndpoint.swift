@@ -2,6 +2,7 @@
 import ArgumentParser
 import Foundation
 import HTTPTransport
+import NIOCore
 import TextFormats
 import ToolOptions
 
@@ -24,16 +25,47 @@ struct ClientOptions: ParsableArguments {
         help: "Reject a request if no data arrives for this long. A bare number means seconds."
     )
     var stall = NumberOrDuration<1000>(milliseconds: Int64(APILimits().stallSeconds) * 1000)
+    @Option(
+        name: .customLong("http-idle"),
+        help: "Close a connection whose client neither sends nor reads for this long. A bare number means seconds."
+    )
+    var idle = NumberOrDuration<1000>(milliseconds: Int64(APILimits().idleSeconds) * 1000)
+    @Option(
+        name: .customLong("http-threads"),
+        help: "The number of threads that serve connections (default: half of the processors, at most 8)."
+    )
+    var threads: Int?
+    @Option(
+        help: """
+            After SIGTERM, go on serving for up to this long while requests still arrive, so that a load balancer \
+            can notice that /ready fails. A bare number means seconds.
+            """
+    )
+    var shutdownDelay = NumberOrDuration<1000>(milliseconds: 3000)
 
     func validate() throws {
-        guard connections > 0, bodyBytes.bytes > 0, stall.milliseconds > 0 else {
-            throw ValidationError("--http-connections, --http-bodies and --http-stall must be greater than 0.")
+        guard connections > 0, bodyBytes.bytes > 0, stall.milliseconds > 0, idle.milliseconds > 0 else {
+            throw ValidationError(
+                "--http-connections, --http-bodies, --http-idle and --http-stall must be greater than 0."
+            )
+        }
+        guard (1...64).contains(threadCount) else { throw ValidationError("--http-threads must be from 1 to 64.") }
+        guard (0...3_600_000).contains(shutdownDelay.milliseconds) else {
+            throw ValidationError("--shutdown-delay must be from 0 to one hour.")
         }
     }
 
+    /// By default, half of the processors are left to the store, the deliveries and large requests.
+    var threadCount: Int { threads ?? max(1, min(8, NIOCore.System.coreCount / 2)) }
+
     var limits: APILimits {
-        let seconds = Int((stall.milliseconds - 1) / 1000 + 1)
-        return APILimits(connections: connections, bodyBytes: Int(clamping: bodyBytes.bytes), stallSeconds: seconds)
+        func seconds(_ time: NumberOrDuration<1000>) -> Int { Int(Int32(clamping: (time.milliseconds - 1) / 1000 + 1)) }
+        return APILimits(
+            connections: connections,
+            bodyBytes: Int(clamping: bodyBytes.bytes),
+            stallSeconds: seconds(stall),
+            idleSeconds: seconds(idle)
+        )
     }
 }
 

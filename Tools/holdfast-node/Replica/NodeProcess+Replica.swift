@@ -5,6 +5,7 @@ import Foundation
 import Holdfast
 import Logging
 import NIOCore
+import NIOPosix
 import Platform
 import RaftApply
 import ServerAPI
@@ -14,9 +15,9 @@ import ToolOptions
 extension NodeProcess {
     /// Runs a replica until the task is cancelled.
     func runReplica(_ endpoints: String, _ options: EtcdOptions, _ retention: RetentionOptions) async throws {
-        // The etcd client, cheap HTTP requests and the state machine share one event loop, so that an append needs no
-        // thread switch.
-        let executor = HandedExecutor { [loop] in loop.execute($0) }
+        // The etcd client and the state machine share one of the HTTP server's event loops, so that an append on that
+        // loop needs no thread switch.
+        let executor = HandedExecutor { [loop = loops.next()] in loop.execute($0) }
         let log: EtcdLog
         do {
             log = try await withTaskExecutorPreference(executor) {
@@ -45,7 +46,7 @@ extension NodeProcess {
     private func serve(_ machine: FailoverStateMachine, _ log: EtcdLog, _ options: ReplicaOptions) async throws {
         let snapshots = HTTPSnapshots(directory: directory + "/snapshots", endpoint)
         let replica = Replica(machine, log, transport: snapshots, options: options) { replica in
-            try await RegionReplays(ReplicatedController(replica).target, member: name, deliveries).run()
+            try await RegionReplays(ReplicatedController(replica).target, member: name, deliveries, shutdown).run()
         }
         let controller = ReplicatedController(replica)
         let cluster = ClusterOnEtcd(

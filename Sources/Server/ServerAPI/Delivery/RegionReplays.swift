@@ -7,12 +7,13 @@ package struct RegionReplays: Sendable {
     private let target: any ControlTarget
     private let member: String
     private let deliveries: Deliveries
+    private let shutdown: Shutdown
 
     private static let pollInterval = Duration.milliseconds(200)
 
     /// Creates the replays of one node; `member` is the node's name, which receivers get in `Holdfast-Member`.
-    package init(_ target: any ControlTarget, member: String, _ deliveries: Deliveries) {
-        (self.target, self.member, self.deliveries) = (target, member, deliveries)
+    package init(_ target: any ControlTarget, member: String, _ deliveries: Deliveries, _ shutdown: Shutdown) {
+        (self.target, self.member, self.deliveries, self.shutdown) = (target, member, deliveries, shutdown)
     }
 
     /// Runs until the task is cancelled; regions and receivers can be added, changed and removed meanwhile.
@@ -44,6 +45,7 @@ package struct RegionReplays: Sendable {
     /// Delivers to the region's receiver, and restarts the replay whenever the receiver's configuration changes.
     private func follow(_ region: RegionID) async throws {
         repeat {
+            guard shutdown.phase < .draining else { return }
             guard let receiver = deliveries.receivers.current[region], target.regions.contains(region) else { continue }
             try await withThrowingTaskGroup { group in
                 group.addTask { try await send(to: region, receiver) }
@@ -60,12 +62,13 @@ package struct RegionReplays: Sendable {
             member: member,
             DeliveryPath().appending(region, of: target.store.storeID)
         )
+        let service = ReplayService(
+            target,
+            targets: [region: deliveries.watching(sink, target.store)],
+            graceMilliseconds: Shutdown.graceMilliseconds
+        )
         do {
-            try await ReplayService(
-                target,
-                targets: [region: deliveries.watching(sink, target.store)],
-                graceMilliseconds: 5000
-            ).run()
+            try await shutdown.delaying(stoppingAt: .draining, with: service.shutDown) { try await service.run() }
         } catch let error as HoldfastError where error.code == .unknownRegion {
             // The region was removed from the deployment. `follow` restarts its replay if it is added again.
         }

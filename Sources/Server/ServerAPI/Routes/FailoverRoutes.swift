@@ -164,7 +164,8 @@ extension NodeAPI {
     fileprivate func lead(_ query: Query) async throws -> JSON {
         try await backend.wait(for: try query.consistency())
         let target = try backend.requireTarget()
-        _ = try await target.lead(after: try query.number("after"), within: 50_000)
+        let epoch = try query.number("after")
+        _ = try await shutdown.interrupting { try await target.lead(after: epoch, within: 50_000) }
         guard let machine = target.machine else { throw HoldfastError.awaitsConfigure }
         guard let closing = machine.leases.closing else { return Lead(machine).members.json }
         let more: JSONFields = [

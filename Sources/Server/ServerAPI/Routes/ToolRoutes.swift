@@ -72,6 +72,11 @@ extension NodeAPI {
             )
         }
         try request.require(role, for: "The request '\(kind)'")
+        // Only "lead" is a long poll. Any other request must run to its end, even during a shutdown.
+        return kind == "lead" ? try await shutdown.interrupting { await execute(request) } : await execute(request)
+    }
+
+    private func execute(_ request: APIRequest) async -> ControlMessage {
         do throws(HoldfastError) {
             let target = try backend.requireTarget()
             return try await ControlSession(by: request.caller) { target }.answer(

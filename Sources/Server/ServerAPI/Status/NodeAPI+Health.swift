@@ -51,6 +51,7 @@ extension NodeAPI {
     }
 
     private func obstacle(_ last: UInt64?) async -> Obstacle? {
+        guard shutdown.phase == .running else { return ("stopping", "The node is shutting down.") }
         if let failure = backend.failure { return ("stopped", "The replica has stopped: \(failure)") }
         if let replicated = backend.replicated, let obstacle = await Self.obstacle(last, replicated) { return obstacle }
         return backend.target?.machine == nil ? ("notConfigured", HoldfastError.awaitsConfigure.message) : nil

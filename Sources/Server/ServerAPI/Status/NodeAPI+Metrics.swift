@@ -34,6 +34,7 @@ extension NodeAPI {
                 ([("path", $0.key)], .whole(UInt64(clamping: $0.value)))
             }
         )
+        requests.add(to: &exposition)
         return exposition.text
     }
 

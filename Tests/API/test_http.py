@@ -1,0 +1,204 @@
+"""The node's handling of connections: limits, timeouts, codings and less common HTTP."""
+
+import contextlib
+import gzip
+import json
+import os
+import random
+import select
+import signal
+import socket
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+from harness import DEPLOYMENT, SEED, Node, ProgramTest, until, writes
+from raw_http import APPEND, RawConnection, request
+
+WRITE = b'{"key":"k","value":"v"}\n'
+ZSTD = "Content-Encoding: zstd"
+
+
+def zstd(data: bytes, *options: str) -> bytes:
+    return subprocess.run(["zstd", "-1", *options], input=data, capture_output=True, check=True).stdout
+
+
+class HTTPTest(ProgramTest):
+    def start(self, *options: object, wrapper: tuple[str, ...] = ()) -> Node:
+        self.node = self.local(*options, wrapper=wrapper)
+        self.node.post("/configure", DEPLOYMENT)
+        return self.node
+
+    def connect(self) -> RawConnection:
+        return RawConnection(self, self.node)
+
+    def final_count(self) -> int:
+        """The number of accepted writes, once the node has finished with every connection."""
+        self.assertEqual(self.node.stop(signal.SIGTERM), 0)
+        self.node.start()
+        return int(self.node.queue("eu")["accepted"])
+
+    def test_a_request_that_has_timed_out_is_never_executed(self) -> None:
+        self.start("--http-stall", 1)
+        chunked = f"{APPEND} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{len(WRITE):x}\r\n".encode() + WRITE
+        messages = [request(APPEND, WRITE * 2), chunked + b"\r\n0\r\n\r\n"]
+        cuts = [(self.connect(), message, cut) for message in messages for cut in (9, 40, -len(WRITE), -5, -1)]
+        for connection, message, cut in cuts:
+            connection.send(message[:cut])
+        for connection, message, cut in cuts:
+            self.assertEqual(connection.reply().status, 408)
+            connection.send(message[cut:] + message)
+            connection.close()
+        self.assertEqual(self.final_count(), 0)
+
+    def test_nothing_is_executed_after_the_last_response(self) -> None:
+        self.start()
+        firsts = [
+            (200, request("GET /state", b"", "Connection: close")),
+            (200, request("GET /state", b"", "Connection: TE, Close")),
+            (200, b"GET /state HTTP/1.0\r\n\r\n"),
+            (200, request("GET /state", b"", "Connection: Upgrade", "Upgrade: h2c")),
+            (403, request(APPEND, WRITE, "Origin: http://page.example")),
+            (400, request(APPEND, WRITE, "Transfer-Encoding: chunked")),
+            (400, b"not HTTP\r\n\r\n"),
+            (415, request(APPEND, gzip.compress(WRITE), "Content-Encoding: gzip")),
+            (501, f"{APPEND} HTTP/1.1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n".encode()),
+            (413, f"{APPEND} HTTP/1.1\r\nContent-Length: {2**63}\r\n\r\n".encode()),
+            (431, request(APPEND, WRITE, "Cookie: " + "x" * (80 << 10))),
+            (431, request(APPEND, WRITE, *["A: b"] * 999)),
+        ]
+        for status, first in firsts:
+            with self.subTest(first[:100]):
+                connection = self.connect()
+                connection.send(first + request(APPEND, WRITE))
+                reply = connection.reply()
+                self.assertEqual((reply.status, reply.headers["Connection"], connection.rest()), (status, "close", b""))
+                self.assertEqual("error" in json.loads(reply.body), status != 200)
+        self.assertEqual(self.final_count(), 0)
+
+    def test_a_connection_is_reused_after_unusual_requests(self) -> None:
+        self.start()
+        connection = self.connect()
+        self.assertEqual(connection.ask("GET /state", b"", "Origin: http://page.example").status, 403)
+        self.assertEqual(connection.ask("GET /state", b"", "Cookie: " + "x" * 75_000, *["A: b"] * 997).status, 200)
+        connection.send(request("HEAD /state") + b"GET /live HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+        self.assertGreater(int(connection.head().headers["Content-Length"]), 0)
+        self.assertEqual(connection.reply().headers["Connection"], "keep-alive")
+        self.assertEqual(connection.ask("POST /backup").status, 200)
+        self.assertEqual(connection.ask(APPEND, WRITE, "Connection: Upgrade", "Upgrade: h2c").status, 200)
+        self.assertEqual(self.node.queue("eu")["accepted"], 1)
+
+    def test_pipelined_requests_are_answered_in_order_on_every_thread(self) -> None:
+        node = self.start("--http-threads", 3)
+
+        def converse(client: int) -> dict[int, str]:
+            connection, dice = self.connect(), random.Random(SEED + client)
+            # Special characters at every offset of the words in which strings are scanned.
+            keys = ["".join(dice.choices('abcdefghijk"\\\n\x7fé', k=length)) for length in range(1, 41)]
+            bodies = [json.dumps({"key": key, "value": ""}, ensure_ascii=False).encode() for key in keys]
+            rest = b"".join(request(APPEND, body) for body in bodies)
+            while rest:
+                rest = rest[connection.socket.send(rest[: dice.randrange(1, 400)]) :]
+            connection.socket.shutdown(socket.SHUT_WR)
+            sent = {json.loads(connection.reply().body)[0]["first"]: key for key in keys}
+            self.assertEqual((list(sent), connection.rest()), (sorted(sent), b""))
+            return sent
+
+        with ThreadPoolExecutor(6) as pool:
+            sent = {position: key for each in pool.map(converse, range(6)) for position, key in each.items()}
+        self.assertEqual({line["position"]: line["key"] for line in node.get("/batches?region=eu").lines}, sent)
+
+    def test_a_response_is_cut_only_if_the_client_stops_reading(self) -> None:
+        node = self.start("--http-stall", 1, "--http-idle", 3)
+        node.post("/append?region=eu", writes(range(1, 11), value="x" * 100_000))
+        slow, stuck, waiting = self.connect(), self.connect(), self.connect()
+        waiting.begin("GET /lead?after=1")
+        for connection in stuck, slow:
+            connection.send(request("GET /batches?region=eu", b"", "Connection: close"))
+            length = int(connection.head().headers["Content-Length"])
+        idle, body = self.connect(), b""
+        for _ in range(6):
+            # Each stalled request lets a second of the node's time pass.
+            clock = self.connect()
+            clock.send(b"GET /")
+            self.assertEqual(clock.reply().status, 408)
+            body += slow.input.read(150_000)
+        self.assertEqual(len(body + slow.rest()), length)
+        self.assertLess(len(stuck.rest()), length)
+        self.assertEqual(idle.rest(), b"")
+        node.post("/heartbeat?region=ap")
+        node.post("/fail?region=us&to=ap")
+        self.assertEqual(json.loads(waiting.reply().body)["actingPrimary"], "ap")
+
+    def test_accepts_zstd_and_no_other_coding(self) -> None:
+        node = self.start()
+        connection = self.connect()
+        for body in zstd(WRITE * 2), zstd(WRITE) * 2, zstd(WRITE * 2, f"--stream-size={2 * len(WRITE)}"):
+            self.assertEqual(connection.ask(APPEND, body, "content-encoding: ZSTD").status, 200)
+        self.assertEqual(connection.ask(APPEND, WRITE, "Content-Encoding: identity").status, 200)
+        for status, body in (400, WRITE), (400, (zstd(WRITE) * 2)[:-1]), (413, zstd(WRITE.ljust((96 << 20) + 1))):
+            self.assertEqual(connection.ask(APPEND, body, ZSTD).status, status)
+        for coding in "gzip", "deflate", "br", "zstd, gzip", "zstd, zstd":
+            reply = self.connect().ask(APPEND, zstd(WRITE), f"Content-Encoding: {coding}")
+            self.assertEqual((reply.status, reply.headers["Accept-Encoding"]), (415, "zstd"))
+        self.assertEqual(node.queue("eu")["accepted"], 7)
+
+    def test_all_bodies_share_a_limit_and_return_their_memory(self) -> None:
+        self.start("--http-bodies", 5000)
+        large = WRITE.ljust(3000)
+        self.assertIn(b"--http-bodies", self.connect().ask(APPEND, zstd(large * 2), ZSTD).body)
+        self.assertEqual(self.connect().ask(APPEND, zstd(large), ZSTD).status, 200)
+        holder = self.connect()
+        holder.send(request(APPEND, large)[:-1])
+        holder.socket.shutdown(socket.SHUT_WR)
+        self.assertEqual(holder.reply().status, 400)
+        rivals = [self.connect(), self.connect()]
+        for rival in rivals:
+            rival.send(request(APPEND, large)[:-1])
+        self.assertTrue(select.select([rival.socket for rival in rivals], [], [], 60)[0])
+        for rival in rivals:
+            rival.close()
+        until(lambda: self.node.ask("POST", "/append?region=eu", WRITE.decode().ljust(5000)).status == 200)
+
+    def test_excess_connections_are_refused_until_one_closes(self) -> None:
+        node = self.start("--http-connections", 4)
+        connections = [self.connect() for _ in range(5)]
+        reply = connections[-1].ask(APPEND, WRITE)
+        self.assertEqual((reply.status, b"--http-connections" in reply.body), (503, True))
+        for connection in connections:
+            connection.close()
+        until(lambda: node.ask("GET", "/live").status == 200)
+        self.assertEqual(self.final_count(), 0)
+
+    def test_connections_wait_while_only_reserved_descriptors_are_free(self) -> None:
+        node = self.start("--http-threads", 1, wrapper=("prlimit", "--nofile=64:160"))
+        connections = [self.connect() for _ in range(160)]
+        until(lambda: "connections are delayed" in node.log)
+        # The node accepts up to four connections at once.
+        self.assertAlmostEqual(len(os.listdir(f"/proc/{node.process.pid}/fd")), 160 - 32, delta=6)
+        for connection in connections:
+            with contextlib.closing(connection):
+                self.assertEqual(connection.ask(APPEND, WRITE).status, 200)
+
+    def test_the_probes_answer_options_without_a_token(self) -> None:
+        (self.directory / "tokens").write_text("operate 0123456789abcdef\n")
+        self.node = self.local("--http-tokens", self.directory / "tokens")
+        connection, paths = self.connect(), ["/live", "/health", "/ready", "/", "/state"]
+        self.assertEqual([connection.ask(f"OPTIONS {path}").status for path in paths], [200, 200, 503, 503, 401])
+        self.node.token = "0123456789abcdef"
+        self.node.post("/configure", DEPLOYMENT)
+        self.assertEqual([connection.ask(f"OPTIONS {path}").status for path in paths], [200, 200, 200, 200, 401])
+
+    def test_requests_are_counted_by_route_and_status(self) -> None:
+        node = self.start()
+        for line in APPEND, APPEND, "POST /append?region=mars", "POST /one", "PUT /two":
+            self.connect().ask(line, WRITE)
+        self.connect().ask(APPEND, WRITE, "Content-Encoding: br")
+        text = node.get("/metrics").text
+        samples = dict(line.rsplit(" ", 1) for line in text.splitlines())
+        append, other = 'method="POST",route="/append"', 'method="other",route="other"'
+        for route, status, count in (append, 200, "2"), (append, 404, "1"), (append, 415, "1"), (other, 400, "2"):
+            labels = f'{route},status="{status}"'
+            self.assertEqual(samples[f"holdfast_http_requests_total{{{labels}}}"], count)
+            buckets = [int(value) for name, value in samples.items() if f"seconds_bucket{{{labels}," in name]
+            self.assertEqual((buckets, buckets[-1]), (sorted(buckets), int(count)))
+            self.assertGreater(float(samples[f"holdfast_http_request_duration_seconds_sum{{{labels}}}"]), 0)
