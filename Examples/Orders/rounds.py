@@ -20,7 +20,7 @@ import threading
 import time
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "Python"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "ControlSocket"))
 from holdfast import Holdfast, HoldfastError
 
 REGIONS = ["us", "eu", "ap"]
@@ -89,6 +89,9 @@ class Regions:
             health = self.ask("health")
             return health and all(row["state"] == "healthy" for row in health["regions"]) and health["actingPrimary"]
         return until("all regions are healthy", look)
+
+    def is_relayed(self, region):
+        return not self.sql(region, "SELECT 1 FROM holdfast_outbox")
 
     def is_delivered(self):
         return all(row["entries"] == 0 for row in self.ask("health")["regions"])
@@ -185,7 +188,7 @@ def count(regions):
     """Waits until the outboxes are empty and each region has each order, and then looks for one that is there twice."""
     wanted = collections.Counter(regions.placed)
     for region in REGIONS:
-        until(f"the outbox of {region} is empty", lambda: not regions.sql(region, "SELECT 1 FROM holdfast_outbox"))
+        until(f"the outbox of {region} is empty", lambda: regions.is_relayed(region))
     until("the queues are empty", regions.is_delivered)
     for region in REGIONS:
         found = collections.Counter(regions.sql(region, "SELECT item FROM orders"))

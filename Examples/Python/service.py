@@ -1,41 +1,28 @@
 """service.py NODE_URL PORT: queues writes for the region eu in a local holdfast-node, and receives them on PORT."""
 
-import base64
-import http.server
 import json
+import sqlite3
 import sys
-import urllib.request
+from wsgiref.simple_server import make_server
 
-node, port = sys.argv[1], int(sys.argv[2])
-# The data of the region eu, and the last position of its queue that it has applied. A real service stores both in
-# one transaction of its database.
-data: dict[str, str] = {}
-applied = 0
+import holdfast
 
 
-def post(path: str, body: object) -> None:
-    """Returns when the node has the change on its disk; raises HTTPError if it refuses the change."""
-    urllib.request.urlopen(node + path, json.dumps(body).encode(), timeout=10).close()
+def apply(database: sqlite3.Connection, entry: holdfast.Entry) -> None:
+    if entry.kind == "delete":
+        database.execute("DELETE FROM data WHERE key = ?", [entry.key.decode()])
+    else:
+        database.execute("INSERT OR REPLACE INTO data VALUES (?, ?)", [entry.key.decode(), entry.value.decode()])
 
 
-class Region(http.server.BaseHTTPRequestHandler):
-    def do_POST(self) -> None:
-        global applied
-        # An empty body is a probe. A batch comes again if the response is lost, so skip what is applied already.
-        for entry in map(json.loads, self.rfile.read(int(self.headers["Content-Length"])).splitlines()):
-            if entry["position"] > applied:
-                data[entry["key"]] = base64.b64decode(entry["valueBase64"]).decode()
-                applied = entry["position"]
-        self.send_response_only(204)
-        self.end_headers()
+# The region eu is still away. The node keeps these writes, even if it is killed.
+with holdfast.Client(sys.argv[1]) as node:
+    node.append("eu", [holdfast.put("user:7", "blue"), holdfast.put("user:7", "green")])
 
-
-post("/configure", {"local": "us", "regions": ["us", "eu"]})
-# The region eu is still away. The node keeps these writes, also if it is killed.
-for color in "blue", "green":
-    post("/append?region=eu", {"key": "user:7", "value": color})
-
-with http.server.HTTPServer(("127.0.0.1", port), Region) as region:
-    while data.get("user:7") != "green":
+# A batch comes again if the response is lost. The receiver recognises its writes by their identities.
+database = sqlite3.connect(":memory:")
+database.execute("CREATE TABLE data (key TEXT PRIMARY KEY, value TEXT)")
+with make_server("127.0.0.1", int(sys.argv[2]), holdfast.Receiver(database, apply)) as region:
+    while (data := dict(database.execute("SELECT * FROM data"))).get("user:7") != "green":
         region.handle_request()
 print(json.dumps(data))

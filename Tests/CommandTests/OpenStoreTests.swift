@@ -144,7 +144,7 @@ import Testing
         let store = try ToolStore()
         let service = try Service(opening: store.path)
         let outcome = try Tool.run(
-            [Tool.python, "-B", Tool.source("Examples/Python/demo.py").path, store.path, "eu"],
+            [Tool.python, "-B", Tool.source("Examples/ControlSocket/demo.py").path, store.path, "eu"],
             program: "/usr/bin/env"
         )
         let wanted = [

@@ -64,8 +64,8 @@ struct LeadRequestTests {
     @Test("a service in Python has each order once, while replicas with TLS and regions are killed") func python()
         async throws
     {
-        let example = Tool.source("Examples/Replicas/run").path
-        let outcome = try await Tool.runBeside([Tool.path("holdfast-node")], program: example)
+        let words = [Tool.python, Tool.source("Examples/Replicas/run").path, Tool.path("holdfast-node")]
+        let outcome = try await Tool.runBeside(words, program: "/usr/bin/env")
         #expect(outcome.status == 0 && outcome.output.contains("each once"), "\(outcome.output)\(outcome.errorOutput)")
     }
 

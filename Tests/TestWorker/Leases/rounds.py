@@ -20,7 +20,7 @@ import tempfile
 import time
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "Examples" / "Python"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "Examples" / "ControlSocket"))
 from holdfast import Holdfast, HoldfastError
 
 REGIONS = ["us", "eu", "ap"]

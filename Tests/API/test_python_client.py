@@ -1,0 +1,140 @@
+"""holdfast.Client against real nodes."""
+
+import multiprocessing
+import pickle
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import holdfast
+from harness import DEPLOYMENT, PROGRAMS, ProgramTest, free_port, tool
+from reverse_proxy import Reply, ReverseProxy
+
+WRITE = holdfast.put("k", "v")
+
+
+class ClientTest(ProgramTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.node = self.local()
+        self.node.post("/configure", DEPLOYMENT)
+        self.client = self.connect(self.node.url)
+
+    def connect(self, *urls: str, **options: object) -> holdfast.Client:
+        return self.enterContext(holdfast.Client(urls, **options))
+
+    def lossy_proxy(self, reply: Reply, then: str = "/heartbeat?region=us") -> str:
+        """The URL of a proxy that forwards each request, but replaces its response."""
+
+        def intercept(path: str, body: bytes) -> Reply:
+            self.node.post(path, body.decode())
+            self.node.post(then)
+            return reply
+
+        proxy = self.enterContext(ReverseProxy())
+        proxy.intercept = intercept
+        return proxy.url
+
+    def test_every_field_of_a_write_is_read_back(self) -> None:
+        identity = holdfast.Identity("us", 2**53 + 1, 2**63 + 1)
+        writes = [
+            holdfast.put('blå\u2028"\r\n', "", identity=identity, timestamp_ms=0, clock=b"\0\xff"),
+            holdfast.put(b"\xff", bytes(range(256))),
+            holdfast.delete("gone"),
+        ]
+        receipts = self.client.append(["eu", "ap"], iter(writes))
+        self.assertEqual({(each.region, each.accepted, each.first) for each in receipts}, {("eu", 3, 1), ("ap", 3, 1)})
+        self.assertEqual(self.client.append("eu", writes[0])[0].duplicates, [0])
+        entries = []
+        while batch := self.client.read("eu", limit=2):
+            entries += batch
+            self.assertTrue(batch.acknowledge() and batch.acknowledge())
+        for name in "kind", "key", "value", "timestamp_ms", "clock":
+            self.assertEqual([getattr(each, name) for each in entries], [getattr(each, name) for each in writes])
+        self.assertEqual(entries[0].identity, identity)
+        self.assertEqual(self.client.primary(), ("us", 1))
+
+    def test_an_append_is_queued_once_past_dead_frozen_and_lossy_replicas(self) -> None:
+        frozen = self.local(name="frozen")
+        frozen.process.send_signal(signal.SIGSTOP)
+        lossy = [self.lossy_proxy(reply) for reply in [(503, {}, b""), (200, {}, b"<html>"), (200, {}, b"{}")]]
+        client = self.connect(f"http://127.0.0.1:{free_port()}", frozen.url, *lossy, self.node.url)
+        self.assertEqual(client.append("eu", WRITE)[0].duplicates, [0])
+        self.assertEqual(client.append("eu", WRITE)[0].first, 2)
+
+    def test_a_refusal_after_a_lost_response_leaves_the_outcome_unknown(self) -> None:
+        proxy = self.lossy_proxy((503, {}, b""), then="/fail?region=us&to=ap&force=true")
+        with self.assertRaises(holdfast.OutcomeUnknown) as raised:
+            self.connect(proxy, self.node.url).append("eu", WRITE, epoch=1)
+        error = pickle.loads(pickle.dumps(raised.exception))
+        self.assertEqual(self.client.append("eu", error.writes)[0].duplicates, [0])
+
+    def test_an_unknown_outcome_is_retryable_only_with_the_callers_identities(self) -> None:
+        self.node.process.send_signal(signal.SIGSTOP)
+        for identity in None, holdfast.Identity("us", 1, 1):
+            with self.assertRaises(holdfast.OutcomeUnknown) as raised:
+                self.connect(self.node.url, timeout=0.2).append("eu", holdfast.put("k", "v", identity=identity))
+            self.assertEqual(raised.exception.retryable, identity is not None)
+
+    def test_other_errors_queue_nothing_and_say_whether_to_retry(self) -> None:
+        self.node.post("/limits?region=ap", {"entries": 1})
+        away = self.connect(f"http://127.0.0.1:{free_port()}", timeout=0.1)
+        for kind, retryable, call in [
+            (holdfast.Rejected, False, lambda: self.client.append(["eu", "mars"], WRITE)),
+            (holdfast.Rejected, False, lambda: self.client.append("eu&region=ap", WRITE)),
+            (holdfast.StaleEpoch, False, lambda: self.client.append("eu", WRITE, epoch=0)),
+            (holdfast.Full, True, lambda: self.client.append(["eu", "ap"], [WRITE, WRITE])),
+            (holdfast.Unavailable, True, lambda: away.append("eu", WRITE)),
+        ]:
+            with self.assertRaises(holdfast.Error) as raised:
+                call()
+            self.assertEqual((type(raised.exception), raised.exception.retryable), (kind, retryable))
+        self.assertFalse(self.client.read("eu"))
+
+    def test_identities_are_unique_and_without_gaps_across_threads_clients_and_forks(self) -> None:
+        clients = [self.client, self.connect(self.node.url)]
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(lambda n: clients[n % 2].append("ap" if n % 3 else "eu", WRITE), range(60)))
+        self.assertEqual(sorted(each.identity.sequence for each in self.client.read("eu")), list(range(1, 21)))
+        for _ in range(2):
+            child = multiprocessing.get_context("fork").Process(target=self.client.append, args=["eu", WRITE])
+            child.start()
+            child.join()
+        self.client.append("eu", WRITE)
+        self.assertEqual(len(self.client.read("eu")), 23)
+
+    def test_a_batch_from_before_a_restore_acknowledges_no_new_write(self) -> None:
+        tool("backup", self.node.url, "--to", self.directory / "backup").check_returncode()
+        self.client.append("eu", WRITE)
+        old = self.client.read("eu")
+        self.node.stop()
+        self.node.directory.rename(self.directory / "lost")
+        tool(
+            "restore", self.directory / "backup", "--to", self.node.directory, "--epoch", 1, "--yes"
+        ).check_returncode()
+        self.node.start()
+        self.client.append("eu", holdfast.put("new", "v"))
+        self.assertFalse(old.acknowledge())
+        self.assertEqual([(each.position, each.key) for each in self.client.read("eu")], [(1, b"new")])
+
+    def test_tls_with_a_client_certificate_and_a_token(self) -> None:
+        signed = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
+        for name, more in ("ca", "-addext keyUsage=keyCertSign"), ("node", signed), ("client", signed):
+            command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN={name} "
+            command += f"-keyout {name}.key -out {name}.pem {more}"
+            subprocess.run(command.split(), cwd=self.directory, check=True, capture_output=True)
+        token = "0123456789abcdef"
+        (self.directory / "tokens").write_text(f"write {token}\n")
+        self.node.stop()
+        options = "--http-certificate node.pem --http-key node.key --http-clients ca.pem --http-tokens tokens"
+        words = [PROGRAMS / "holdfast-node", "local", "--listen", f"127.0.0.1:{self.node.port}", *options.split()]
+        self.node.process = subprocess.Popen(words, cwd=self.directory, stderr=subprocess.DEVNULL)
+        url, names = (
+            f"https://127.0.0.1:{self.node.port}",
+            {"authority": "ca.pem", "certificate": "client.pem", "key": "client.key"},
+        )
+        right = {option: self.directory / name for option, name in names.items()} | {"token": f"\ufeff{token}\r\n"}
+        self.connect(url, **right).append("eu", WRITE)
+        for wrong in {"token": token[::-1]}, {"authority": None}:
+            self.assertRaises(holdfast.Unauthorized, self.connect(url, **right | wrong).append, "eu", WRITE)
+        self.assertEqual(len(self.connect(url, **right).read("eu")), 1)

@@ -1,0 +1,122 @@
+"""holdfast.Lease against a real node, through a proxy that records its requests."""
+
+import json
+import multiprocessing
+import threading
+import urllib.parse
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from unittest import mock
+
+import holdfast
+from harness import DEPLOYMENT, ProgramTest, tool, until
+from reverse_proxy import Reply, ReverseProxy
+
+
+def admitted(lease: holdfast.Lease, wait: float = 60) -> int:
+    with lease.write(wait=wait) as epoch:
+        return epoch
+
+
+class LeaseTest(ProgramTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.node = self.local()
+        self.node.post("/configure", DEPLOYMENT | {"leaseMs": 600})
+        self.client = self.enterContext(holdfast.Client(self.node.url))
+        self.proxy = self.enterContext(ReverseProxy())
+        self.proxy.intercept = self.forward
+        # The parameters of each request, together with the fields of its response.
+        self.exchanges: list[dict[str, Any]] = []
+
+    def forward(self, path: str, _body: bytes) -> Reply:
+        response = self.node.ask("POST", path)
+        self.exchanges.append(dict(urllib.parse.parse_qsl(path.partition("?")[2])) | json.loads(response.text))
+        return response.status, {}, response.text.encode()
+
+    def lease(self, region: str, **options: Any) -> holdfast.Lease:
+        return self.enterContext(holdfast.Lease(self.enterContext(holdfast.Client(self.proxy.url)), region, **options))
+
+    def wait_for_responses_with(self, field: str) -> None:
+        start = len(self.exchanges)
+        until(lambda: sum(bool(each.get(field)) for each in self.exchanges[start:]) >= 3)
+
+    def test_only_the_running_lease_of_the_primary_admits_writes(self) -> None:
+        us, eu, mars = map(self.lease, ["us", "eu", "mars"])
+        self.assertEqual(admitted(us), 1)
+        with self.assertRaises(holdfast.NotPrimary) as raised:
+            admitted(eu)
+        self.assertEqual(raised.exception.primary, "us")
+        self.wait_for_responses_with("error")
+        self.assertRaisesRegex(holdfast.Rejected, "mars", admitted, mars, 0)
+        us.close()
+        self.assertRaises(holdfast.NotPrimary, admitted, us)
+
+    def test_writes_begin_for_half_a_lease_from_before_its_request(self) -> None:
+        clock = self.enterContext(mock.patch("holdfast._lease._now", return_value=100))
+
+        def respond_late_and_once(path: str, body: bytes) -> Reply | None:
+            if self.exchanges:
+                return None
+            clock.return_value = 100.29
+            return self.forward(path, body)
+
+        self.proxy.intercept = respond_late_and_once
+        lease = self.lease("us")
+        until(lambda: lease.primary)
+        self.assertEqual(admitted(lease, 0), 1)
+        clock.return_value = 100.31
+        self.assertRaises(holdfast.NotPrimary, admitted, lease, 0)
+
+    def test_a_promoted_region_writes_only_after_its_backlog(self) -> None:
+        self.client.append("eu", holdfast.put("k", "old"))
+        lease = self.lease("eu")
+        self.node.post("/fail?region=us&to=eu&force=true")
+        self.wait_for_responses_with("backlog")
+        self.assertRaisesRegex(holdfast.NotPrimary, "queue of 1 writes", admitted, lease, 0)
+        self.client.read("eu").acknowledge()
+        self.assertEqual(admitted(lease), 2)
+
+    def test_a_restored_primary_does_not_take_its_own_writes_for_a_backlog(self) -> None:
+        tool("backup", self.node.url, "--to", self.directory / "backup").check_returncode()
+        tool(
+            "restore", self.directory / "backup", "--to", self.directory / "new", "--epoch", 1, "--yes"
+        ).check_returncode()
+        self.node = self.local(name="new")
+        lease = self.lease("us")
+        self.node.post(f"/append?region=us&epoch={admitted(lease)}", {"key": "k", "value": "v"})
+        for _ in range(2):
+            self.wait_for_responses_with("validMs")
+        self.assertEqual(admitted(lease), 2)
+
+    def test_a_switchover_waits_for_writes_in_progress_and_for_the_outbox(self) -> None:
+        outbox_is_empty = threading.Event()
+        outbox_is_empty.set()
+        us, eu = self.lease("us", is_drained=outbox_is_empty.is_set), self.lease("eu")
+        until(lambda: eu.primary)
+        with us.write(wait=60):
+            switchover = self.enterContext(ThreadPoolExecutor()).submit(
+                self.node.post, "/switchover?region=eu&withinMs=50000"
+            )
+            self.wait_for_responses_with("asksDrained")
+            outbox_is_empty.clear()
+        self.wait_for_responses_with("asksDrained")
+        self.assertFalse(any("drained" in each for each in self.exchanges))
+        for lease in us, eu:
+            self.assertRaises(holdfast.NotPrimary, admitted, lease, 0)
+        outbox_is_empty.set()
+        self.assertEqual((switchover.result().json["epoch"], admitted(eu)), (2, 2))
+        self.assertRaises(holdfast.NotPrimary, admitted, us)
+
+    def test_a_forked_child_has_its_own_lease(self) -> None:
+        lease = self.lease("us")
+        self.wait_for_responses_with("validMs")
+        child = multiprocessing.get_context("fork").Process(target=admitted, args=[lease])
+        child.start()
+        child.join()
+        self.assertEqual((child.exitcode, len({each["process"] for each in self.exchanges})), (0, 2))
+
+    def test_a_deployment_without_leases_gets_a_warning(self) -> None:
+        self.node.post("/configure", {"leaseMs": None})
+        with self.assertLogs("holdfast") as log, holdfast.Lease(self.client, "us"):
+            until(lambda: "Leases are off" in str(log.output))

@@ -1,0 +1,179 @@
+"""The client of a node or of its replicas."""
+
+import json
+import os
+import secrets
+import threading
+from collections.abc import Hashable, Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple, Self
+
+from ._errors import OutcomeUnknown, StaleEpoch
+from ._process import PerProcess
+from ._transport import Path, Transport, target, tls_context
+from ._writes import Entry, Identity, Write, decode_entries, encode_writes
+
+
+class Primary(NamedTuple):
+    """The acting primary, and the epoch, which increases with every change of primary and every restore."""
+
+    region: str
+    epoch: int
+
+
+class Receipt(NamedTuple):
+    """What one queue did with the last attempt of an append."""
+
+    region: str
+    accepted: int
+    first: int
+    """The position of the first accepted write."""
+    duplicates: list[int]
+    """The indices of the writes that the queue already had, possibly from an earlier attempt of the same call."""
+    dropped: int
+    """The number of entries that the queue's overflow policy has dropped."""
+
+
+@dataclass(frozen=True)
+class Batch:
+    """The oldest entries of a queue. It is false if the queue is empty."""
+
+    region: str
+    epoch: int
+    entries: tuple[Entry, ...]
+    _transport: Transport = field(repr=False, compare=False)
+
+    def __iter__(self) -> Iterator[Entry]:
+        return iter(self.entries)
+
+    def __len__(self) -> int:
+        return len(self.entries)
+
+    def acknowledge(self) -> bool:
+        """Removes the entries from the queue. Call it once their effect is durable.
+
+        If the epoch has changed since the read, it removes nothing and returns False, and the next read returns the
+        entries again. The store may have been restored, and the same positions may now hold other writes.
+        """
+        if self.entries:
+            path = target("/acknowledge", region=self.region, through=self.entries[-1].position, epoch=self.epoch)
+            try:
+                self._transport.request("POST", path, lambda body: json.loads(body)["acknowledged"])
+            except StaleEpoch:
+                return False
+        return True
+
+
+class Client:
+    """A client of one node, or of the replicas of one deployment. Threads and forked processes can share it.
+
+    Each request is retried on the replicas in turn for `timeout` seconds. `authority` is the PEM file of the
+    certificate authority of the nodes, and `certificate` and `key` are those of a client certificate. Like the
+    command-line tool, the client defaults to HOLDFAST_TOKEN, HOLDFAST_AUTHORITY, HOLDFAST_CERTIFICATE and HOLDFAST_KEY.
+    """
+
+    def __init__(
+        self,
+        urls: str | Iterable[str],
+        *,
+        token: str | None = None,
+        authority: Path | None = None,
+        certificate: Path | None = None,
+        key: Path | None = None,
+        timeout: float = 30,
+    ) -> None:
+        if certificate is None and key is None:
+            certificate, key = os.environ.get("HOLDFAST_CERTIFICATE"), os.environ.get("HOLDFAST_KEY")
+        tls = tls_context(authority or os.environ.get("HOLDFAST_AUTHORITY"), certificate, key)
+        token = os.environ.get("HOLDFAST_TOKEN") if token is None else token
+        self._transport = Transport([url.strip() for url in _names(urls)], token, tls, timeout)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the connections. Close the client's leases first."""
+        self._transport.close()
+
+    def append(
+        self, regions: str | Iterable[str], writes: Write | Iterable[Write], *, epoch: int | None = None
+    ) -> list[Receipt]:
+        """Queues the writes for all the regions or for none, and returns a receipt for each once they are durable.
+
+        Writes without an identity get one before the first attempt, so retries queue nothing twice. With `epoch`, the
+        call raises `StaleEpoch` unless that epoch is current. After any error but `OutcomeUnknown`, nothing is queued.
+        Without writes, it sends no request and returns no receipts.
+        """
+        regions, given = _names(regions), [writes] if isinstance(writes, Write) else list(writes)
+        if not all(isinstance(write, Write) for write in given):
+            raise TypeError("Create each write with holdfast.put or holdfast.delete.")
+        if not given:
+            return []
+        numbered = _numbering.get().assign(given, (frozenset(self._transport.urls), frozenset(regions)))
+        path = target("/append", region=regions, epoch=epoch)
+        try:
+            return self._transport.request("POST", path, _receipts, encode_writes(numbered))
+        except OutcomeUnknown as error:
+            error.writes, error.retryable = numbered, error.retryable and numbered == given
+            error.add_note("To retry without queueing anything twice, append this error's 'writes'.")
+            raise
+
+    def read(self, region: str, *, limit: int = 256) -> Batch:
+        """Returns up to `limit` of the oldest entries, or about 1 MiB. They stay queued until you acknowledge them.
+
+        A queue has one consumer, so do not read a region to which the node delivers.
+        """
+        # The epoch is read first: if a restore comes between the two requests, the acknowledgement is refused.
+        epoch = self.primary().epoch
+        entries = self._transport.request("GET", target("/batches", region=region, max=limit), decode_entries)
+        return Batch(region, epoch, tuple(entries), self._transport)
+
+    def primary(self) -> Primary:
+        """Returns the acting primary. Use it to route requests; only a `Lease` decides whether a region may write."""
+        return self._transport.request("GET", "/lead", _primary)
+
+
+class _Numbering:
+    """Assigns the identities of one process.
+
+    Origins are random, so processes need neither coordination nor stored state. Each set of queues has its own origin,
+    because a queue that saw only some numbers of a sequence would need a row for every gap, and so would its receiver.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._last: dict[Hashable, tuple[str, int]] = {}
+
+    def assign(self, writes: list[Write], queues: Hashable) -> list[Write]:
+        with self._lock:
+            origin, sequence = self._last.get(queues) or (f"py-{secrets.token_hex(12)}", 0)
+            numbered = []
+            for write in writes:
+                if write.identity is None:
+                    sequence += 1
+                    write = write._replace(identity=Identity(origin, 1, sequence))
+                numbered.append(write)
+            self._last[queues] = origin, sequence
+            return numbered
+
+
+_numbering = PerProcess(_Numbering)
+
+
+def _names(names: str | Iterable[str]) -> list[str]:
+    return [names] if isinstance(names, str) else list(names)
+
+
+def _receipts(body: bytes) -> list[Receipt]:
+    receipts = [Receipt(*(fields[name] for name in Receipt._fields)) for fields in json.loads(body)]
+    if not receipts:
+        raise ValueError("The response has no receipt.")
+    return receipts
+
+
+def _primary(body: bytes) -> Primary:
+    fields = json.loads(body)
+    return Primary(fields["actingPrimary"], fields["epoch"])

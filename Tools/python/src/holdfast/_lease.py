@@ -1,0 +1,231 @@
+"""The lease of one process. It follows LeadKeeper.swift; Documentation/Leases.md explains the protocol."""
+
+import contextlib
+import copy
+import json
+import logging
+import secrets
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import NamedTuple, Self
+
+from ._client import Client, Primary
+from ._errors import Error, NotPrimary, Rejected
+from ._process import PerProcess
+from ._transport import Transport, target
+
+logger = logging.getLogger("holdfast")
+
+
+class Lease:
+    """Renews a region's lease in a background thread, and admits writes only while that region is the primary.
+
+    Start one in every process that can write, in all regions. Its requests are also the region's heartbeats. A forked
+    child gets a lease of its own at its first use. Two regions never write at the same time, provided that the
+    deployment has `leaseMs` set, and that each write ends within half of that time.
+
+    `is_drained` returns whether everything that the region has committed is in the queues, for example because its
+    outbox is empty. A switchover waits for this. It runs in the background thread. Omit it if each write appends
+    before its block ends.
+    """
+
+    def __init__(self, client: Client, region: str, *, is_drained: Callable[[], bool] = lambda: True) -> None:
+        self.region = region
+        self._transport, self._is_drained = client._transport, is_drained
+        self._keeper: PerProcess[_Keeper] | None = None
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def start(self) -> Self:
+        """Starts renewing, without waiting for the first response."""
+        self._keeper = self._keeper or PerProcess(lambda: _Keeper(self._transport, self.region, self._is_drained))
+        self._keeper.get()
+        return self
+
+    def close(self) -> None:
+        """Refuses new writes, and returns once the lease request in flight has ended."""
+        keeper, self._keeper = self._keeper, None
+        if keeper:
+            keeper.get().stop()
+
+    @property
+    def primary(self) -> Primary | None:
+        """The primary in the node's latest response, which can be outdated. Use it to redirect clients."""
+        response = keeper.get().response if (keeper := self._keeper) else None
+        return response.primary if response else None
+
+    @contextlib.contextmanager
+    def write(self, *, wait: float = 5) -> Iterator[int]:
+        """Runs the block if at least half of a lease remains, and gives it the epoch to pass to `Client.append`.
+
+        It waits up to `wait` seconds for a lease, unless another region is the primary and no change is pending. It
+        then raises `NotPrimary`, or `Rejected` if the node refuses the region's name or the token.
+        """
+        if (keepers := self._keeper) is None:
+            message = f"Region '{self.region}' wrote nothing: its lease is not running. Use 'with', or call start()."
+            raise NotPrimary(message, "notLeader")
+        keeper = keepers.get()
+        epoch = keeper.begin_write(wait)
+        try:
+            yield epoch
+        finally:
+            keeper.end_write()
+
+
+def _now() -> float:
+    """Seconds on a clock that keeps running while a Linux machine is suspended, as the node's wait does."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.monotonic()
+
+
+class _Response(NamedTuple):
+    primary: Primary
+    valid_seconds: float
+    again_seconds: float
+    closing: int | None
+    asks_drained: bool
+    backlog: int | None
+
+    @classmethod
+    def decode(cls, body: bytes) -> Self:
+        fields = json.loads(body)
+        primary = Primary(fields["actingPrimary"], fields["epoch"])
+        valid, again = fields["validMs"] / 1000, fields["againMs"] / 1000
+        return cls(primary, valid, again, fields.get("closing"), bool(fields.get("asksDrained")), fields.get("backlog"))
+
+
+class _Keeper:
+    """The renewing thread of one process, and the state that it shares with the writers."""
+
+    def __init__(self, transport: Transport, region: str, is_drained: Callable[[], bool]) -> None:
+        self._transport, self._region, self._is_drained = transport, region, is_drained
+        self._process = 1 + secrets.randbits(52)
+        self._timeouts = 0
+        self._stopped = threading.Event()
+        # The condition guards the fields below it.
+        self._changed = threading.Condition()
+        self.response: _Response | None = None
+        self._failure: Exception | None = None
+        # The epoch of the last usable lease, and the time until which a write may begin.
+        self._epoch, self._until = 0, 0.0
+        self._writes = 0
+        self._thread = threading.Thread(target=self._run, name="holdfast-lease", daemon=True)
+        self._thread.start()
+
+    def stop(self) -> None:
+        with self._changed:
+            self._stopped.set()
+            self._changed.notify_all()
+        self._thread.join()
+
+    def begin_write(self, wait: float) -> int:
+        deadline = _now() + wait
+        with self._changed:
+            while self._stopped.is_set() or _now() >= self._until:
+                response, left = self.response, deadline - _now()
+                is_elsewhere = response and response.primary.region != self._region and response.closing is None
+                if left <= 0 or is_elsewhere or self._stopped.is_set():
+                    raise self._refusal()
+                self._changed.wait(min(left, 60))
+            self._writes += 1
+            return self._epoch
+
+    def end_write(self) -> None:
+        with self._changed:
+            self._writes -= 1
+
+    def _refusal(self) -> Error:
+        response = self.response
+        if self._stopped.is_set():
+            reason = "its lease is closed."
+        elif isinstance(self._failure, Rejected):
+            return copy.copy(self._failure)
+        elif self._failure:
+            reason = f"it has no lease. The last request failed: {self._failure}"
+        elif response and response.closing is not None:
+            reason = f"the primary '{response.primary.region}' is being replaced. Try again in a moment."
+        elif response and response.primary.region != self._region:
+            reason = f"region '{response.primary.region}' is the primary. Send the write there."
+        elif response and response.backlog is not None:
+            reason = f"it must first apply its queue of {response.backlog} writes. See 'holdfast queues URL'."
+        elif response and not response.valid_seconds:
+            reason = "the node grants it no lease. See 'holdfast doctor URL'."
+        else:
+            reason = "it has no lease, because the node has not responded in time."
+        error = NotPrimary(f"Region '{self._region}' wrote nothing: {reason}", "notLeader")
+        error.primary = response.primary.region if response else None
+        return error
+
+    def _run(self) -> None:
+        drained, is_checked = None, False
+        while not self._stopped.is_set():
+            sent = _now()
+            response = self._renew(drained, sent)
+            # A confirmation is valid only for the very next request. Any later response may have granted a new lease,
+            # under which this process may have written again.
+            confirmed, drained = drained, None
+            if response and response.asks_drained and self._has_drained():
+                drained = response.closing
+                if drained != confirmed:
+                    continue
+            if response and not is_checked:
+                is_checked = True
+                self._warn_if_leases_are_off()
+            self._stopped.wait(sent + self._interval - _now())
+
+    @property
+    def _interval(self) -> float:
+        return min(self.response.again_seconds, 600) if self.response else 0.1
+
+    def _renew(self, drained: int | None, sent: float) -> _Response | None:
+        path = target("/lead", region=self._region, process=self._process, drained=drained)
+        # The timeout doubles, so that a region with slow handshakes still gets through.
+        seconds = max(1 << min(self._timeouts, 4), 8 * self._interval)
+        try:
+            response = self._transport.attempt("POST", path, _Response.decode, seconds)
+        except Exception as error:
+            if isinstance(error, Error) and error.code == "timeout":
+                self._timeouts += 1
+            if self._failure is None:
+                logger.warning("A lease request failed; retrying: %s", error, exc_info=not isinstance(error, Error))
+            with self._changed:
+                self._failure = error
+            return None
+        with self._changed:
+            self.response, self._failure, self._timeouts = response, None, 0
+            is_new_epoch = response.primary.epoch != self._epoch
+            # The previous primary's writes would overwrite newer ones, so a backlog voids the lease. Once it is gone,
+            # it cannot return in that epoch. A node whose history lacks the promotion reports any queued write as a
+            # backlog, which would otherwise keep interrupting a primary that appends to its own queue.
+            if response.valid_seconds > 0 and not (is_new_epoch and response.backlog is not None):
+                # Counting from before the request means that a slow response can only shorten the lease.
+                self._epoch, self._until = response.primary.epoch, sent + response.valid_seconds / 2
+            elif response.asks_drained or is_new_epoch:
+                self._until = 0
+            self._changed.notify_all()
+        return response
+
+    def _has_drained(self) -> bool:
+        with self._changed:
+            if self._writes:
+                return False
+        try:
+            return self._is_drained()
+        except Exception:
+            logger.exception("is_drained failed, so the switchover keeps waiting")
+            return False
+
+    def _warn_if_leases_are_off(self) -> None:
+        """It is no error, because a running deployment starts its keepers before it turns leases on."""
+        with contextlib.suppress(Error):
+            if not self._transport.attempt("GET", "/configuration", lambda body: dict(json.loads(body)), 1).get(
+                "leaseMs"
+            ):
+                logger.warning("Leases are off, so two regions can write at once. Run 'holdfast region lease URL 3s'.")

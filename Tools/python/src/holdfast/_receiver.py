@@ -1,0 +1,205 @@
+"""The receiving side of Documentation/DeliveryProtocol.md, as a WSGI and an ASGI application."""
+
+import asyncio
+import hmac
+import http
+import inspect
+import logging
+import os
+from collections.abc import Awaitable, Callable, Mapping, MutableMapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from wsgiref.types import StartResponse, WSGIEnvironment
+
+import zstandard
+
+from ._applier import Applier, driver_for
+from ._client import Batch
+from ._database import misuse
+from ._errors import Error, Rejected
+from ._process import PerProcess
+from ._transport import bearer
+from ._writes import Entry, decode_entries, unsigned
+
+logger = logging.getLogger("holdfast")
+
+BODY_BYTES_MAX = 32 << 20
+STREAM_BYTES_MAX = 64
+WINDOW = 16
+# How long an early batch waits while its stream makes no progress. A worker without threads gives up sooner, because
+# the missing batch may be waiting for that very worker.
+HOLD_SECONDS, UNTHREADED_HOLD_SECONDS = 2.0, 0.25
+
+Message = MutableMapping[str, Any]
+
+
+class Receiver:
+    """A WSGI application that applies a queue to SQLite or PostgreSQL exactly once, in order. `asgi` is its ASGI form.
+
+    `connection` is a connection of sqlite3 or psycopg that nothing else uses, or a function that opens one. With a
+    function, the receiver reconnects after a failure, and each forked worker gets its own connection. Any number of
+    workers can share the database.
+
+    `apply(connection, entry)` makes your change. It runs once for each new entry, in the transaction that records the
+    identities of the batch, so it must not commit. If it raises, the whole batch is rolled back and sent again.
+
+    With `token`, requests need the header `Authorization: Bearer TOKEN`. Without it, anyone who can connect can write.
+    """
+
+    def __init__(self, connection: object, apply: Callable[[Any, Entry], object], *, token: str | None = None) -> None:
+        creator = os.getpid()
+
+        def given_connection() -> object:
+            if os.getpid() != creator:
+                raise misuse("Its connection was opened before a fork. Pass it a function that opens one instead.")
+            return connection
+
+        def checked_apply(database: object, entry: Entry) -> None:
+            # The body of such a function has not run, and the write would be acknowledged without any effect.
+            result = apply(database, entry)
+            if result is not None and (inspect.isawaitable(result) or inspect.isgenerator(result)):
+                raise misuse("'apply' must be a plain function, without 'async' or 'yield'.")
+
+        connect: Callable[[], object]
+        # A connection of sqlite3 is callable too.
+        if callable(connection) and not hasattr(connection, "cursor"):
+            connect = connection
+        else:
+            driver_for(connection)
+            connect = given_connection
+        self._applier = PerProcess(lambda: Applier(connect, connect is connection, checked_apply))
+        self._authorization = None if token is None else bearer(token).encode()
+        self.asgi = _ASGI(self)
+
+    def apply(self, batch: Batch) -> int:
+        """Applies a batch from `Client.read`, and returns the number of new entries.
+
+        Raises `Rejected` if your function fails, and `Unavailable` if the database does. Repeating it is always safe.
+        """
+        return self._applier.get().commit(batch.entries, batch.epoch)
+
+    def close(self) -> None:
+        """Closes the connection, if the receiver has opened it."""
+        self._applier.get().close()
+
+    def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
+        headers = {name[5:].lower().replace("_", "-"): environ[name] for name in environ if name.startswith("HTTP_")}
+        status, reason = 200, b""
+        try:
+            self._admit(environ["REQUEST_METHOD"], headers)
+            patience = HOLD_SECONDS if environ.get("wsgi.multithread") else UNTHREADED_HOLD_SECONDS
+            self._receive(headers, _read_body(environ), patience)
+        except _Refusal as refusal:
+            status, reason = refusal.status, refusal.reason
+        start_response(f"{status} {http.HTTPStatus(status).phrase}", _response_headers(status, reason))
+        return [reason]
+
+    def _admit(self, method: str, headers: Mapping[str, str]) -> None:
+        given = headers.get("authorization", "").encode()
+        if self._authorization and not hmac.compare_digest(given, self._authorization):
+            raise _Refusal(401, "Send the receiver's token: 'Authorization: Bearer TOKEN'.")
+        if method != "POST":
+            raise _Refusal(405, "Batches are sent with POST.")
+
+    def _receive(self, headers: Mapping[str, str], body: bytes, patience: float) -> None:
+        applier, stream, after = self._applier.get(), headers.get("holdfast-stream", ""), headers.get("holdfast-after")
+        try:
+            epoch = unsigned(int(headers.get("holdfast-epoch", "0")))
+            if len(stream) > STREAM_BYTES_MAX:
+                raise ValueError("Holdfast-Stream is too long")
+            # A batch is decoded only when its turn has come, so that those that wait take little memory.
+            if after is not None and not applier.wait_for(stream, unsigned(int(after)), patience):
+                raise _Refusal(425, f"Position {after} of this stream has not been applied.")
+            entries = decode_entries(_decompress(body, headers.get("content-encoding", "identity").lower()))
+            # A probe has no entries but commits too, so a region whose database has failed does not look healthy.
+            applier.commit(entries, epoch, stream)
+        except (ValueError, zstandard.ZstdError) as error:
+            raise _Refusal(400, f"The batch is malformed, and was not applied: {error}.") from error
+        except Error as error:
+            logger.exception("A batch has failed, and stays in the sender's queue")
+            raise _Refusal(422 if isinstance(error, Rejected) else 503, str(error)) from error
+
+
+class _ASGI:
+    def __init__(self, receiver: Receiver) -> None:
+        self._receiver = receiver
+        # Early batches would fill the event loop's small default pool, and keep out the one that they wait for.
+        self._threads = PerProcess(lambda: ThreadPoolExecutor(2 * WINDOW, "holdfast-receiver"))
+
+    async def __call__(
+        self, scope: Message, receive: Callable[[], Awaitable[Message]], send: Callable[[Message], Awaitable[None]]
+    ) -> None:
+        if scope["type"] != "http":
+            return
+        headers = {name.decode("latin-1").lower(): value.decode("latin-1") for name, value in scope["headers"]}
+        status, reason = 200, b""
+        try:
+            self._receiver._admit(scope["method"], headers)
+            body, has_more = bytearray(), True
+            while has_more:
+                message = await receive()
+                if message["type"] == "http.disconnect":
+                    return
+                body += message.get("body", b"")
+                has_more = message.get("more_body", False)
+                _check_size(len(body))
+            await asyncio.wrap_future(
+                self._threads.get().submit(self._receiver._receive, headers, bytes(body), HOLD_SECONDS)
+            )
+        except _Refusal as refusal:
+            status, reason = refusal.status, refusal.reason
+        fields = [(name.lower().encode(), value.encode()) for name, value in _response_headers(status, reason)]
+        await send({"type": "http.response.start", "status": status, "headers": fields})
+        await send({"type": "http.response.body", "body": reason})
+
+
+class _Refusal(Exception):
+    def __init__(self, status: int, reason: str) -> None:
+        self.status, self.reason = status, reason[:1000].encode(errors="replace")
+
+
+def _response_headers(status: int, body: bytes) -> list[tuple[str, str]]:
+    return [
+        ("Accept-Encoding", "zstd"),
+        ("Holdfast-Window", str(WINDOW)),
+        ("Content-Type", "text/plain; charset=utf-8"),
+        ("Content-Length", str(len(body))),
+        *{401: [("WWW-Authenticate", "Bearer")], 405: [("Allow", "POST")]}.get(status, []),
+    ]
+
+
+def _check_size(size: int) -> None:
+    if size > BODY_BYTES_MAX:
+        raise _Refusal(413, f"A batch can have at most {BODY_BYTES_MAX >> 20} MiB.")
+
+
+def _read_body(environ: WSGIEnvironment) -> bytes:
+    """A body that is missing or cut after a line looks like a valid batch, so its end must be known."""
+    length = environ.get("CONTENT_LENGTH", "")
+    if length.isdecimal():
+        least = most = int(length)
+    elif environ.get("wsgi.input_terminated"):
+        least, most = 0, BODY_BYTES_MAX + 1
+    else:
+        raise _Refusal(411, "This server needs a Content-Length.")
+    _check_size(least)
+    body = bytearray()
+    try:
+        while len(body) < most and (piece := environ["wsgi.input"].read(most - len(body))):
+            body += piece
+    except OSError as error:
+        raise _Refusal(408, f"The body is incomplete: {error}") from error
+    if len(body) < least:
+        raise _Refusal(408, "The body is incomplete.")
+    _check_size(len(body))
+    return bytes(body)
+
+
+def _decompress(body: bytes, coding: str) -> bytes:
+    if coding == "identity":
+        return body
+    if coding != "zstd":
+        raise _Refusal(415, "The only supported content coding is zstd.")
+    # max_output_size applies only to a frame that does not declare its size.
+    _check_size(zstandard.frame_content_size(body))
+    return zstandard.ZstdDecompressor().decompress(body, max_output_size=BODY_BYTES_MAX, allow_extra_data=False)

@@ -1,0 +1,136 @@
+"""Writes and queue entries, and their JSON form."""
+
+import binascii
+import json
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, Literal, NamedTuple
+
+
+class Identity(NamedTuple):
+    """The unique name of a write, by which queues and receivers deduplicate it.
+
+    `origin` names the writer, with 1 to 63 characters from `A-Z a-z 0-9 . _ -`. `sequence` numbers its writes, ideally
+    without gaps. Raise `incarnation` whenever that numbering starts again. Both are unsigned 64-bit integers.
+    """
+
+    origin: str
+    incarnation: int
+    sequence: int
+
+
+class Write(NamedTuple):
+    """A write to append. Create it with `put` or `delete`."""
+
+    kind: Literal["put", "delete"]
+    key: bytes
+    value: bytes
+    identity: Identity | None = None
+    timestamp_ms: int | None = None
+    clock: bytes = b""
+
+
+@dataclass(slots=True)
+class Entry:
+    """A write in the queue of `region`. Positions are used again after a restore, so only `identity` is unique."""
+
+    region: str
+    position: int
+    identity: Identity
+    kind: Literal["put", "delete"]
+    key: bytes
+    value: bytes
+    timestamp_ms: int | None
+    clock: bytes
+    enqueued_at_ms: int
+
+
+def put(
+    key: str | bytes,
+    value: str | bytes,
+    *,
+    identity: Identity | None = None,
+    timestamp_ms: int | None = None,
+    clock: str | bytes = b"",
+) -> Write:
+    """A write that sets a key. Text is encoded as UTF-8. Only your receiver interprets `timestamp_ms` and `clock`."""
+    return Write("put", _bytes(key), _bytes(value), identity, timestamp_ms, _bytes(clock))
+
+
+def delete(
+    key: str | bytes, *, identity: Identity | None = None, timestamp_ms: int | None = None, clock: str | bytes = b""
+) -> Write:
+    """A write that deletes a key."""
+    return Write("delete", _bytes(key), b"", identity, timestamp_ms, _bytes(clock))
+
+
+def _bytes(data: str | bytes) -> bytes:
+    if isinstance(data, str):
+        return data.encode()
+    if isinstance(data, (bytes, bytearray, memoryview)):
+        return bytes(data)
+    raise TypeError(f"Keys and values are str or bytes, not {type(data).__name__}. Serialise it, as with json.dumps.")
+
+
+def encode_writes(writes: Iterable[Write]) -> bytes:
+    return json.dumps([_fields(write) for write in writes], separators=(",", ":")).encode()
+
+
+def _fields(write: Write) -> dict[str, object]:
+    fields: dict[str, object] = {
+        "kind": write.kind,
+        "keyBase64": _base64(write.key),
+        "valueBase64": _base64(write.value),
+    }
+    if write.identity is not None:
+        fields["origin"], fields["incarnation"], fields["sequence"] = write.identity
+    if write.timestamp_ms is not None:
+        fields["timestampMs"] = write.timestamp_ms
+    if write.clock:
+        fields["clockBase64"] = _base64(write.clock)
+    return fields
+
+
+def _base64(data: bytes) -> str:
+    return binascii.b2a_base64(data, newline=False).decode()
+
+
+def decode_entries(lines: bytes) -> list[Entry]:
+    """Raises ValueError unless every line is an entry."""
+    try:
+        return [_entry(fields) for fields in json.loads(b"[%b]" % b",".join(filter(None, lines.splitlines())))]
+    except KeyError as error:
+        raise ValueError(f"An entry lacks the field {error}") from error
+    except (TypeError, AttributeError, RecursionError) as error:
+        raise ValueError(f"A line is not an entry: {error}") from error
+
+
+def _entry(fields: dict[str, Any]) -> Entry:
+    origin, kind = fields["origin"], fields["kind"]
+    if not isinstance(origin, str) or not origin or kind not in ("put", "delete"):
+        raise ValueError("An entry has an invalid origin or kind")
+    return Entry(
+        fields["region"],
+        unsigned(fields["position"]),
+        Identity(origin, unsigned(fields["incarnation"]), unsigned(fields["sequence"])),
+        kind,
+        _binary(fields, "key"),
+        _binary(fields, "value"),
+        fields.get("timestampMs"),
+        _binary(fields, "clock") if "clockBase64" in fields else b"",
+        fields["enqueuedAtMs"],
+    )
+
+
+def unsigned(number: object) -> int:
+    if type(number) is not int or not 0 <= number < 1 << 64:
+        raise ValueError(f"{number!r} is not an unsigned 64-bit integer")
+    return number
+
+
+def _binary(fields: dict[str, Any], name: str) -> bytes:
+    if name in fields:
+        return str.encode(fields[name])
+    if name + "Hex" in fields:
+        return bytes.fromhex(fields[name + "Hex"])
+    return binascii.a2b_base64(fields[name + "Base64"], strict_mode=True)
