@@ -165,6 +165,9 @@ class ReleasedTest(ProgramTest):
         for old, new in [] if os.environ.get("HOLDFAST_RECORD") else CHANGED:
             text = text.replace(old, new)
         for actual, recorded in zip(results, map(json.loads, text.splitlines()), strict=True):
+            # The release labelled JSON lines as application/json.
+            if re.match("GET /(batches|dlq|history)", recorded["request"]) and recorded["status"] == 200:
+                recorded["type"] = "application/jsonl"
             with self.subTest(recorded["request"]):
                 self.assertEqual(restricted(actual, recorded), recorded)
 

@@ -17,9 +17,9 @@ extension Route {
                     "How values are encoded in the response."
                 ),
             ]
-                + selection + [.consistency],
-            returns: .lines(.entry + ["cause": .text, "attempts": .count, "parkedAtMs": .integer, "reason": .text])
-        ) { api, request in .lines(try await DeadLetterRequest(api, request).list()) },
+                + selection + [.consistency, .format],
+            returns: .list(.entry + ["cause": .text, "attempts": .count, "parkedAtMs": .integer, "reason": .text])
+        ) { api, request in try .list(await DeadLetterRequest(api, request).list(), for: request.query) },
         .post(
             "/dlq/retry",
             .operate,

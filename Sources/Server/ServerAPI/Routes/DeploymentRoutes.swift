@@ -48,8 +48,8 @@ extension Route {
             "/history",
             .read,
             "Lists the recorded events, oldest first, with the caller and the reason of each failover and removal.",
-            [.consistency],
-            returns: .lines(
+            [.consistency, .format],
+            returns: .list(
                 .event + [
                     "by?": .text, "reason?": .text, "entries?": .count, "first?": .count, "last?": .count,
                     "target?": .text, "mode?": .text, "sourceUUID?": .text, "sourceEpoch?": .count,
@@ -58,9 +58,8 @@ extension Route {
             )
         ) { api, request in
             let store = try await api.backend.store(try request.query.consistency())
-            return .lines(
-                try await store.read { (view) throws(HoldfastError) in try view.historyEntries().map(\.json) }
-            )
+            let events = try await store.read { (view) throws(HoldfastError) in try view.historyEntries().map(\.json) }
+            return try .list(events, for: request.query)
         },
         .post("/heartbeat", .write, "Reports that a region is alive.", [.region, .epoch], returns: .json(.events)) {
             api,

@@ -8,6 +8,7 @@ enum OpenAPI {
         403: "The token's role is insufficient.",
         404: "The region or the dead letter does not exist.", 408: "The request timed out.",
         409: "The current state does not allow the request.", 413: "The request or its result is too large.",
+        415: "The content coding is not supported.", 431: "The headers are too large.",
         500: "The store is damaged, or its disk has failed.", 503: "Nothing was changed. Retry the request later.",
         504: "The outcome is unknown.", 507: "A limit is reached, or the disk is full.",
     ]
@@ -21,7 +22,8 @@ enum OpenAPI {
         let document: JSONFields = [
             "openapi": "3.1.0", "info": ["title": "holdfast-node", "version": version] as JSONFields,
             "paths": JSONFields(paths),
-            "components": ["securitySchemes": token, "responses": JSONFields(responses)] as JSONFields,
+            "components": ["securitySchemes": token, "schemas": Schema.components, "responses": JSONFields(responses)]
+                as JSONFields,
         ]
         return document.json
     }
@@ -65,9 +67,15 @@ enum OpenAPI {
         switch body {
         case .empty: nil
         case .json(let schema): ["application/json": ["schema": schema.json] as JSONFields]
-        // OpenAPI 3.1 cannot describe a sequence of objects. Version 3.2 calls this field `itemSchema`.
-        case .lines(let schema): ["application/json": ["x-itemSchema": schema.json] as JSONFields]
-        case .other(let type): JSONFields([(type, .object([]))])
+        case .list(let schema):
+            // OpenAPI 3.1 cannot describe a sequence of objects. Version 3.2 has `itemSchema` for that.
+            JSONFields([
+                (APIResponse.arrayType, JSON.object([("schema", Schema.list(schema).json)])),
+                (APIResponse.linesType, JSON.object([("x-itemSchema", schema.json)])),
+            ])
+        case .other(let type):
+            // A generated client discards a body that has no schema.
+            JSONFields([(type, JSON.object([("schema", (type.hasPrefix("text/") ? Schema.text : .binary).json)]))])
         }
     }
 }

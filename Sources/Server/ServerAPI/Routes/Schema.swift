@@ -24,13 +24,18 @@ struct Schema: Sendable, ExpressibleByDictionaryLiteral {
 
     static let text = Self(keywords: ["type": "string"])
     static let flag = Self(keywords: ["type": "boolean"])
-    static let integer = Self(keywords: ["type": "integer"])
+    static let binary = Self(keywords: ["type": "string", "format": "binary"])
+    // Without a format, a generator may choose 32 bits, which hold neither a time nor a sequence number.
+    static let integer = Self(keywords: ["type": "integer", "format": "int64"])
     static let number = Self(keywords: ["type": "number"])
-    static let count = Self(keywords: ["type": "integer", "minimum": 0])
+    static let count = Self(keywords: ["type": "integer", "format": "int64", "minimum": 0])
     static let region = pattern("^[A-Za-z0-9._-]{1,63}$")
 
     static func pattern(_ pattern: String) -> Self { Self(keywords: ["type": "string", "pattern": pattern]) }
     static func choice(_ words: [String]) -> Self { Self(keywords: ["type": "string", "enum": words]) }
+    static func constant(_ word: String) -> Self {
+        Self(keywords: ["type": "string", "enum": [word], "default": word])
+    }
     static func list(_ element: Self) -> Self { Self(keywords: ["type": "array", "items": element.json]) }
 
     var json: JSON {
@@ -69,7 +74,12 @@ extension Schema {
         "origin?": .region, "incarnation?": .count, "sequence?": .count, "kind?": .choice(["put", "delete"]),
         "key?": .text,
         "keyBase64?": .text, "value?": .text, "valueBase64?": .text, "clockBase64?": .text, "timestampMs?": .integer,
+        "keyHex?": .text, "valueHex?": .text, "clock?": .text, "clockHex?": .text,
     ]
+    /// One write or an array of writes; both refer to one component, so that a generated client has one type for them.
+    static let writes = Self(keywords: ["oneOf": JSON.array([namedWrite.json, list(namedWrite).json])])
+    static let components: JSONFields = ["Write": write.json]
+    private static let namedWrite = Self(keywords: ["$ref": "#/components/schemas/Write"])
     static let entry = ["region": .region, "position": .count, "enqueuedAtMs": .integer] + write
     static let replaySettings: Self = [
         "region?": .region, "batchEntries?": .count, "batchBytes?": .count, "rate?": .count, "bytesRate?": .count,
