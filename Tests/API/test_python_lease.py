@@ -22,7 +22,7 @@ class LeaseTest(ProgramTest):
     def setUp(self) -> None:
         super().setUp()
         self.node = self.local()
-        self.node.post("/configure", DEPLOYMENT | {"leaseMs": 600})
+        self.node.post("/configure", DEPLOYMENT | {"leaseMs": 1000})
         self.client = self.enterContext(holdfast.Client(self.node.url))
         self.proxy = self.enterContext(ReverseProxy())
         self.proxy.intercept = self.forward
@@ -58,14 +58,14 @@ class LeaseTest(ProgramTest):
         def respond_late_and_once(path: str, body: bytes) -> Reply | None:
             if self.exchanges:
                 return None
-            clock.return_value = 100.29
+            clock.return_value = 100.49
             return self.forward(path, body)
 
         self.proxy.intercept = respond_late_and_once
         lease = self.lease("us")
         until(lambda: lease.primary)
         self.assertEqual(admitted(lease, 0), 1)
-        clock.return_value = 100.31
+        clock.return_value = 100.51
         self.assertRaises(holdfast.NotPrimary, admitted, lease, 0)
 
     def test_a_promoted_region_writes_only_after_its_backlog(self) -> None:

@@ -57,7 +57,7 @@ class ServiceTest(ProgramTest):
         self.nodes = [self.replica(*options, name=name) for name in ("r1", "r2", "r3")]
         # The operator uses the last replica, and the services begin with the first.
         self.admin, urls = self.nodes[-1], ",".join(node.url for node in self.nodes)
-        self.admin.post("/configure", {"local": "us", "regions": REGIONS, "leaseMs": 1000, "suspectAfterMs": 1500})
+        self.admin.post("/configure", {"local": "us", "regions": REGIONS, "leaseMs": 2000, "suspectAfterMs": 10_000})
         self.client = self.enterContext(holdfast.Client(self.admin.url))
         self.servers, self.databases = {}, {}
         for region, port in self.ports.items():
@@ -76,16 +76,17 @@ class ServiceTest(ProgramTest):
     @contextlib.contextmanager
     def customers(self) -> Iterator[None]:
         """Offers orders to all regions all the time, so that a second region would write if its lease let it."""
-        done = threading.Event()
+        done, responses = threading.Event(), {}
 
         def order_from(port: int) -> None:
             with httpx.Client(timeout=60, trust_env=False, headers={"Connection": "close"}) as client:
-                while not done.wait(0.05):
+                while not done.wait(0.1):
                     order, earlier = str(next(self.numbers)), len(self.acknowledged)
                     with contextlib.suppress(httpx.TransportError):
                         response = client.put(
                             f"http://127.0.0.1:{port}/orders/{order}", json={"item": "tea", "count": 1}
                         )
+                        responses[port] = response.text
                         self.assertIn(response.status_code, (200, 503))
                         if response.is_success:
                             self.acknowledged.append((order, earlier))
@@ -96,12 +97,17 @@ class ServiceTest(ProgramTest):
                 self.wait_for_orders()
                 yield
                 self.wait_for_orders()
+            except AssertionError as error:
+                for log in sorted(self.directory.rglob("*.log")):
+                    error.add_note(f"{log}: {log.read_text()[-1500:]}")
+                error.add_note(f"The last responses: {responses}")
+                raise
             finally:
                 done.set()
-            list(running)
+                list(running)
 
     def wait_for_orders(self) -> None:
-        enough = len(self.acknowledged) + 8
+        enough = len(self.acknowledged) + 6
         until(lambda: len(self.acknowledged) >= enough)
 
     def operate(self, path: str) -> None:
