@@ -154,7 +154,8 @@ class HTTPTest(ProgramTest):
         rivals = [self.connect(), self.connect()]
         for rival in rivals:
             rival.send(request(APPEND, large)[:-1])
-        self.assertTrue(select.select([rival.socket for rival in rivals], [], [], 60)[0])
+        answered, _, _ = select.select([rival.socket for rival in rivals], [], [], 60)
+        self.assertEqual([rival.reply().status for rival in rivals if rival.socket in answered], [503])
         for rival in rivals:
             rival.close()
         until(lambda: self.node.ask("POST", "/append?region=eu", WRITE.decode().ljust(5000)).status == 200)
@@ -178,6 +179,31 @@ class HTTPTest(ProgramTest):
         for connection in connections:
             with contextlib.closing(connection):
                 self.assertEqual(connection.ask(APPEND, WRITE).status, 200)
+
+    def test_lists_and_removals_are_limited(self) -> None:
+        node = self.start()
+        node.post("/append?region=eu", writes(range(1, 31), value="x" * 100_000) + writes(range(31, 331)))
+        for query in "", "&from=1":
+            self.assertIn(len(node.get(f"/batches?region=eu{query}").lines), [10, 11])
+        self.assertEqual(len(node.get("/batches?region=eu&from=31").lines), 256)
+        self.assertEqual(len(node.post("/drain?region=eu").json["entries"]), 7)
+        removal = "/remove?region=eu&park=true" + "".join(f"&position={position}" for position in range(8, 264))
+        self.assertIn(node.ask("POST", removal + "&position=264").status, [400, 413])
+        self.assertEqual(node.post(removal).json["removed"], 256)
+        self.assertIn(len(node.get("/dlq?region=eu&values=base64").lines), [10, 11])
+
+    if os.environ.get("HOLDFAST_THOROUGH") == "1":
+
+        def test_the_default_timeouts_expire_in_order(self) -> None:
+            self.start()
+            stalled, poll, idle = self.connect(), self.connect(), self.connect()
+            stalled.send(b"GET /")
+            poll.send(request("GET /lead?after=9"))
+            self.assertIn(b"30 seconds", stalled.reply().body)
+            self.assertEqual(select.select([poll.socket, idle.socket], [], [], 60)[0], [poll.socket])
+            self.assertEqual(poll.reply().status, 200)
+            idle.socket.settimeout(120)
+            self.assertEqual(idle.rest(), b"")
 
     def test_the_probes_answer_options_without_a_token(self) -> None:
         (self.directory / "tokens").write_text("operate 0123456789abcdef\n")

@@ -55,6 +55,10 @@ struct MemberName {
     static let sequence = Self("sequence")
     static let kind = Self("kind")
     static let timestampMs = Self("timestampMs")
+    static let accepted = Self("accepted")
+    static let first = Self("first")
+    static let duplicates = Self("duplicates")
+    static let dropped = Self("dropped")
 }
 
 /// The field names for the different encodings of one byte string.

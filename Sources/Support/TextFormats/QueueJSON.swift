@@ -13,6 +13,17 @@ extension AppendReceipt: JSONValue {
         ])
     }
 
+    /// The same object as ``json``, already serialised, which is much cheaper if nothing reads its fields.
+    package var written: JSON {
+        var object = ObjectText(capacity: 128)
+        object.add(.region) { $0.append(quoting: region.rawValue) }
+        object.add(.accepted) { accepted.json.write(into: &$0) }
+        object.add(.first) { first.json.write(into: &$0) }
+        object.add(.duplicates) { duplicates.json.write(into: &$0) }
+        object.add(.dropped) { dropped.json.write(into: &$0) }
+        return object.json()
+    }
+
     /// Decodes a receipt, except for its events and its durability, which the JSON does not contain.
     package init(_ members: JSONFields) throws(JSONError) {
         let first: UInt64 = try members.required("first")

@@ -18,7 +18,8 @@ struct Exchange {
 
     func head(of response: APIResponse) -> HTTPResponseHead {
         var fields: [(String, String)] = []
-        fields.reserveCapacity(response.headers.count + 2)
+        fields.reserveCapacity(response.headers.count + 3)
+        if let type = response.contentType { fields.append(("Content-Type", type)) }
         for (name, value) in response.headers { fields.append((name, value)) }
         switch response.body {
         case .bytes(let bytes): if response.status != 204 { fields.append(("Content-Length", String(bytes.count))) }
