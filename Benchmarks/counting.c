@@ -109,18 +109,18 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return result;
 }
 
-/// Dispatch's timer on that clock. It must be as slow, or Dispatch would set it again and again.
-static int slow_timer = -1;
+/// Which descriptors are timers on that clock. They must be as slow, or Dispatch and NIO would set them again and again.
+static atomic_bool is_slow_timer[1024];
 
 int timerfd_create(int clock, int flags) {
     int timer = NEXT(timerfd_create)(clock, flags);
-    if (clock == CLOCK_MONOTONIC) slow_timer = timer;
+    if (timer >= 0 && timer < 1024) is_slow_timer[timer] = clock == CLOCK_MONOTONIC;
     return timer;
 }
 
 int timerfd_settime(int timer, int flags, const struct itimerspec *wanted, struct itimerspec *old) {
     struct itimerspec set = *wanted;
-    if (timer == slow_timer) set.it_value = scaled(set.it_value, 1000, 1);
+    if (timer >= 0 && timer < 1024 && is_slow_timer[timer]) set.it_value = scaled(set.it_value, 1000, 1);
     return NEXT(timerfd_settime)(timer, flags, &set, old);
 }
 

@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
-"""Measures durable appends over TCP: http_rates.py HOLDFAST_NODE [ROUNDS]
+"""Measures durable appends over TCP.
 
-A local node, three replicas on three etcd members, and one NATS JetStream server take turns of two seconds, with 1
-and with 64 clients. NATS runs with 'sync_interval: always', which needs version 2.10, and with its default.
-NATS_SERVER names its program. The files are below TMPDIR. A ratio is the median of the ratios of all rounds."""
+A local node, three replicas on three etcd members, Redis and NATS JetStream take turns of two seconds, with 1 and with
+64 clients. Redis runs with 'appendfsync always'. NATS runs with 'sync_interval: always', which needs version 2.10, and
+with its default; NATS_SERVER names its program. The files are below TMPDIR. A ratio is the median of the ratios of all
+rounds."""
 
+import argparse
 import contextlib
 import json
 import os
@@ -22,6 +24,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 CLIENTS = (1, 64)
+PROTOCOLS = {
+    "local": "holdfast",
+    "replicas": "holdfast",
+    "redis-sync": "redis",
+    "nats-sync": "nats",
+    "nats-default": "nats",
+}
 
 
 def free_port() -> int:
@@ -53,6 +62,12 @@ def ask_nats(port: int, subject: str, body: str = "") -> Any:
         return json.loads(lines.read(int(header.split()[-1])))
 
 
+def redis_length(port: int) -> int:
+    with socket.create_connection(("127.0.0.1", port), timeout=5) as connection, connection.makefile("rb") as lines:
+        connection.sendall(b"XLEN eu\r\n")
+        return int(lines.readline().removeprefix(b":"))
+
+
 @dataclass
 class Contestant:
     protocol: str
@@ -72,6 +87,8 @@ class Contestant:
         if self.protocol == "nats":
             stream = '{"name":"eu","subjects":["eu"],"storage":"file"}'
             once_running(lambda: ask_nats(self.port, "$JS.API.STREAM.CREATE.eu", stream))
+        elif self.protocol == "redis":
+            once_running(lambda: redis_length(self.port))
         else:
             once_running(lambda: ask_node(self.port, "/configure", b'{"local":"us","regions":["us","eu"]}'))
 
@@ -83,6 +100,8 @@ class Contestant:
     def stored(self) -> int:
         if self.protocol == "nats":
             return int(ask_nats(self.port, "$JS.API.STREAM.INFO.eu")["state"]["messages"])
+        if self.protocol == "redis":
+            return redis_length(self.port)
         return sum(region["entries"] for region in ask_node(self.port, "/state")["regions"])
 
 
@@ -105,17 +124,29 @@ def start_nats(nats: Contestant, setting: str) -> None:
     nats.start(os.environ.get("NATS_SERVER", "nats-server"), "-c", "nats.conf")
 
 
-def measure(node: str, rounds: int, cleanup: contextlib.ExitStack) -> list[dict[tuple[str, int], float]]:
+def start(name: str, contestant: Contestant, node: str) -> None:
+    if name == "local":
+        contestant.start(node, "data", "--listen", f"127.0.0.1:{contestant.port}")
+    elif name == "replicas":
+        start_replicas(contestant, node)
+    elif name == "redis-sync":
+        durability = ["--appendonly", "yes", "--appendfsync", "always"]
+        # A snapshot or a rewrite of the log would run during another server's turn.
+        quiet = ["--save", "", "--auto-aof-rewrite-percentage", "0"]
+        contestant.start("redis-server", "--bind", "127.0.0.1", "--port", contestant.port, *durability, *quiet)
+    else:
+        start_nats(contestant, "sync_interval: always" if name == "nats-sync" else "")
+
+
+def measure(
+    node: str, names: list[str], rounds: int, cleanup: contextlib.ExitStack
+) -> list[dict[tuple[str, int], float]]:
     directory = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
     client = directory / "client"
     subprocess.run(["cc", "-O2", "-o", client, pathlib.Path(__file__).with_name("tcp_client.c")], check=True)
-    protocols = {"local": "holdfast", "replicas": "holdfast", "nats-sync": "nats", "nats-default": "nats"}
-    contestants = {name: Contestant(protocol, directory / name, cleanup) for name, protocol in protocols.items()}
-    contestants["local"].start(node, "data", "--listen", f"127.0.0.1:{contestants['local'].port}")
-    start_replicas(contestants["replicas"], node)
-    start_nats(contestants["nats-sync"], "sync_interval: always")
-    start_nats(contestants["nats-default"], "")
-    for contestant in contestants.values():
+    contestants = {name: Contestant(PROTOCOLS[name], directory / name, cleanup) for name in names}
+    for name, contestant in contestants.items():
+        start(name, contestant, node)
         contestant.configure()
     results = [
         {(name, clients): each.rate(client, clients) for clients in CLIENTS for name, each in contestants.items()}
@@ -129,10 +160,14 @@ def measure(node: str, rounds: int, cleanup: contextlib.ExitStack) -> list[dict[
 
 
 def main() -> None:
-    if len(sys.argv) < 2:
-        sys.exit(__doc__)
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("node", help="the path of holdfast-node")
+    parser.add_argument("rounds", type=int, nargs="?", default=5)
+    parser.add_argument("--without", action="append", default=[], choices=list(PROTOCOLS)[1:], help="omit a server")
+    options = parser.parse_args()
+    names = [name for name in PROTOCOLS if name not in options.without]
     with contextlib.ExitStack() as cleanup:
-        results = measure(os.path.abspath(sys.argv[1]), int(sys.argv[2]) if len(sys.argv) > 2 else 5, cleanup)
+        results = measure(os.path.abspath(options.node), names, options.rounds, cleanup)
     for name, clients in results[0]:
         rate = statistics.median(result[name, clients] for result in results)
         ratio = statistics.median(result["local", clients] / result[name, clients] for result in results)

@@ -1,4 +1,4 @@
-// The load generator of http_rates.py: tcp_client holdfast|nats PORT CLIENTS SECONDS
+// The load generator of http_rates.py: tcp_client holdfast|nats|redis PORT CLIENTS SECONDS
 //
 // Each client has a connection with one append of 128 bytes in flight. The program prints the number of acknowledged
 // appends and the elapsed seconds, and exits with 1 at the first response that is not an acknowledgement.
@@ -21,7 +21,7 @@ struct client {
     char response[4096];
 };
 
-static bool is_nats;
+static enum { HOLDFAST, NATS, REDIS } protocol;
 
 static double now(void) {
     struct timespec time;
@@ -40,9 +40,15 @@ static void send_append(struct client *client) {
     value[128] = 0;
     int size = snprintf(body, sizeof body, "{\"key\":\"key:%010ld\",\"value\":\"%s\"}", ++number, value);
     const char *http = "POST /append?region=eu HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n%s";
-    int length = is_nats
-        ? snprintf(request, sizeof request, "PUB eu ack.%d.%d %d\r\n%s\r\n", getpid(), client->socket, size, body)
-        : snprintf(request, sizeof request, http, size, body);
+    const char *xadd = "*5\r\n$4\r\nXADD\r\n$2\r\neu\r\n$1\r\n*\r\n$14\r\nkey:%010ld\r\n$128\r\n%s\r\n";
+    int length;
+    if (protocol == NATS) {
+        length = snprintf(request, sizeof request, "PUB eu ack.%d.%d %d\r\n%s\r\n", getpid(), client->socket, size, body);
+    } else if (protocol == REDIS) {
+        length = snprintf(request, sizeof request, xadd, number, value);
+    } else {
+        length = snprintf(request, sizeof request, http, size, body);
+    }
     client->filled = 0;
     send_text(client, request, length);
 }
@@ -53,7 +59,7 @@ static void connect_client(struct client *client, int port) {
     client->socket = socket(AF_INET, SOCK_STREAM, 0);
     if (connect(client->socket, (struct sockaddr *)&address, sizeof address) != 0) err(1, "connect");
     setsockopt(client->socket, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
-    if (!is_nats) return;
+    if (protocol != NATS) return;
     for (char byte = 0; byte != '\n';) {
         if (read(client->socket, &byte, 1) != 1) errx(1, "NATS sent no greeting");
     }
@@ -69,6 +75,12 @@ static bool receive(struct client *client) {
     if (count <= 0) errx(1, "the connection ended after: %s", response);
     client->filled += (size_t)count;
     response[client->filled] = 0;
+    if (protocol == REDIS) {
+        // The new entry's ID is a bulk string, which has two lines.
+        if (response[0] != '$') errx(1, "the append failed: %s", response);
+        return strchr(response, '\n') != strrchr(response, '\n');
+    }
+    bool is_nats = protocol == NATS;
     if (!strstr(response, is_nats ? "}\r\n" : "]\n") && !strstr(response, "}\n")) return false;
     if (strstr(response, "\"error\"") || !strstr(response, is_nats ? "\"seq\":" : "\"accepted\":1")) {
         errx(1, "the append failed: %s", response);
@@ -77,8 +89,8 @@ static bool receive(struct client *client) {
 }
 
 int main(int count, char **arguments) {
-    if (count != 5) errx(64, "usage: tcp_client holdfast|nats PORT CLIENTS SECONDS");
-    is_nats = strcmp(arguments[1], "nats") == 0;
+    if (count != 5) errx(64, "usage: tcp_client holdfast|nats|redis PORT CLIENTS SECONDS");
+    protocol = strcmp(arguments[1], "nats") == 0 ? NATS : strcmp(arguments[1], "redis") == 0 ? REDIS : HOLDFAST;
     int in_flight = atoi(arguments[3]), poller = epoll_create1(0);
     struct client *clients = calloc((size_t)in_flight, sizeof *clients);
     for (int index = 0; index < in_flight; index++) {
