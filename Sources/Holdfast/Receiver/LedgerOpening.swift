@@ -19,7 +19,7 @@ struct OpenLedger: Sendable {
             try system { () throws(SystemError) in try FileSystem.makeDirectory(path) }
         }
         let directory = try hold(path)
-        let names = try system { () throws(SystemError) in try FileSystem.names(in: path) }
+        let names = try system { () throws(SystemError) in try FileSystem.occupants(of: path) }
         guard names.allSatisfy(ownNames.contains) else {
             throw HoldfastError(
                 code: .alreadyExists,

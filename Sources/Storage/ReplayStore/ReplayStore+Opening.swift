@@ -131,7 +131,7 @@ extension ReplayStore {
     /// Refuses a directory that has files, unless they are those of a store whose creation was interrupted.
     private static func checkVacant(_ path: String) throws(HoldfastError) {
         let own: Set<String> = ["LOCK", DataFile.name, "lock.mdb", DataFile.reserveName, DataFile.socketName]
-        let names = try system { () throws(SystemError) in try FileSystem.names(in: path) }
+        let names = try system { () throws(SystemError) in try FileSystem.occupants(of: path) }
         let isForeign = names.contains { !own.contains($0) }
         var isInterrupted = true
         if FileSystem.exists(path + "/" + DataFile.name) {

@@ -42,6 +42,17 @@ package enum FileSystem {
         try check("rmdir", path, unsafe rmdir(path))
     }
 
+    /// Creates the directory and its missing parents durably, with the permissions that the umask allows.
+    package static func makeDirectories(_ path: String) throws(SystemError) {
+        guard !isDirectory(path) else { return }
+        let above = parent(of: path)
+        if above != path, !exists(above) { try makeDirectories(above) }
+        do throws(SystemError) { try check("mkdir", path, unsafe mkdir(path, 0o777)) } catch {
+            guard isDirectory(path) else { throw error }
+        }
+        try syncName(of: path)
+    }
+
     /// Removes a directory and everything in it; links are removed, not followed.
     package static func removeTree(_ path: String) throws(SystemError) {
         for name in try names(in: path) {
@@ -87,6 +98,14 @@ package enum FileSystem {
         }
         return names.sorted()
     }
+
+    /// The names that keep a directory from being empty: all except the `lost+found` of a file system's root.
+    package static func occupants(of path: String) throws(SystemError) -> [String] {
+        try names(in: path).filter { $0 != lostAndFound || !isDirectory("\(path)/\($0)") }
+    }
+
+    /// The directory into which `fsck` puts the files that have lost their names.
+    package static let lostAndFound = "lost+found"
 
     /// Returns when the entries of the directory at `path` are on the disk.
     package static func syncDirectory(_ path: String) throws(SystemError) {

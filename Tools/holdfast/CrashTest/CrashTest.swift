@@ -102,11 +102,7 @@ struct CrashTest: AsyncParsableCommand {
             try FileSystem.makeDirectory(directory)
             return true
         }
-        // A new file system has `lost+found` in its root, so that entry does not make the directory non-empty.
-        let lostAndFound = "lost+found"
-        let names = try FileSystem.names(in: directory).filter {
-            $0 != lostAndFound || !FileSystem.isDirectory("\(directory)/\($0)")
-        }
+        let names = try FileSystem.occupants(of: directory)
         guard !names.isEmpty else { return false }
         guard names.allSatisfy({ CrashRun.Place("\(directory)/\($0)").isMade }) else {
             throw Failure(

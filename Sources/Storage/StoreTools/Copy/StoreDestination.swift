@@ -104,7 +104,7 @@ final class StoreDestination {
             guard error.code == .incomplete || isEmpty else { return }
         }
         try system { () throws(SystemError) in
-            guard try FileSystem.names(in: path).allSatisfy(["LOCK", DataFile.name, "lock.mdb"].contains),
+            guard try FileSystem.occupants(of: path).allSatisfy(["LOCK", DataFile.name, "lock.mdb"].contains),
                 case .held(let lock) = try DirectoryLock.attempt(path, beside: data), !lock.hadStore
             else { return }
             defer { withExtendedLifetime(lock) {} }
@@ -117,7 +117,7 @@ final class StoreDestination {
 
     /// Throws if the directory has files other than LOCK.
     private static func checkVacant(_ path: String) throws(HoldfastError) {
-        let names = try system { () throws(SystemError) in try FileSystem.names(in: path) }
+        let names = try system { () throws(SystemError) in try FileSystem.occupants(of: path) }
         guard names.allSatisfy({ $0 == "LOCK" }) else {
             guard isUnfinished(path, names) else {
                 throw .alreadyExists("'\(path)' already exists, and is not empty. Choose a new directory.")
