@@ -36,6 +36,14 @@ groups:
           summary: "The queue of {{ $labels.region }} is at {{ $value | humanizePercentage }} of its limit. At the limit, new writes are rejected or old ones are dropped."
           page: Runbook.md#a-queue-is-nearly-full
 
+      - alert: HoldfastTotalNearlyFull
+        expr: max by (job) (holdfast_total_limit_ratio) > 0.8
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A queue is at {{ $value | humanizePercentage }} of what the total limit leaves it. At the limit, new writes are rejected or old ones are dropped."
+          page: Runbook.md#a-queue-is-nearly-full
+
       - alert: HoldfastDeadLetters
         expr: max by (job, region) (holdfast_dead_letters) > 0
         for: 1m
@@ -75,6 +83,32 @@ groups:
         annotations:
           summary: "Prometheus cannot scrape any process of {{ $labels.job }}."
           page: Runbook.md#the-process-does-not-start
+
+  - name: holdfast-nodes
+    rules:
+      - alert: HoldfastFileInvalid
+        expr: holdfast_problems{kind=~"configuration|credentials"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.kind }} file of {{ $labels.instance }} is invalid. The node keeps running, but may not start again."
+          page: Runbook.md#a-node-reports-a-problem
+
+      - alert: HoldfastAppendsRejected
+        expr: holdfast_problems{kind=~"storeUnusable|diskFull"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} rejects all appends: {{ $labels.kind }}."
+          page: Runbook.md#a-node-reports-a-problem
+
+      - alert: HoldfastNeedsOperator
+        expr: max by (job, kind) (holdfast_problems{kind=~"starting|noDeployment|awaitsPrimary|needsSnapshot|noAddress|database|exposed"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The status of {{ $labels.job }} has shown the problem {{ $labels.kind }} for five minutes."
+          page: Runbook.md#a-node-reports-a-problem
 
   - name: holdfast-replicas
     rules:

@@ -16,7 +16,7 @@ import tempfile
 import threading
 import time
 import unittest
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, NoReturn
 
 PROGRAMS = pathlib.Path(os.environ["HOLDFAST_PROGRAMS"]).resolve()
@@ -61,6 +61,30 @@ def tool(*words: object, stdin: str = "", **environment: str) -> subprocess.Comp
         return subprocess.run(
             command, stdin=file, env=variables, capture_output=True, text=True, timeout=120, check=False
         )
+
+
+def node_command(*words: object, wrapper: Iterable[str] = (), **environment: str) -> subprocess.CompletedProcess[str]:
+    """Runs holdfast-node with arguments that make it end by itself."""
+    command = [*wrapper, PROGRAMS / "holdfast-node", *map(str, words)]
+    return subprocess.run(
+        command, env=os.environ | environment, capture_output=True, text=True, timeout=120, check=False
+    )
+
+
+def probe(port: int, path: str, host: str = "127.0.0.1") -> int | None:
+    """The status of a GET without credentials; None if nothing listens."""
+    with contextlib.suppress(OSError), contextlib.closing(http.client.HTTPConnection(host, port, timeout=60)) as client:
+        client.request("GET", path)
+        return client.getresponse().status
+    return None
+
+
+def make_certificate(path: pathlib.Path) -> pathlib.Path:
+    """Writes a self-signed certificate for 127.0.0.1, which is valid for two days, and its key into one file."""
+    words = "req -x509 -nodes -days 2 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -subj /CN=node -keyout -"
+    command = ["openssl", *words.split(), "-addext", "subjectAltName=IP:127.0.0.1"]
+    path.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
+    return path
 
 
 def ask_socket(directory: pathlib.Path, *messages: str) -> str:
@@ -124,14 +148,19 @@ class Node:
         self.start()
 
     def start(self) -> None:
+        self.launch()
+        until(self._has_started)
+
+    def launch(self) -> None:
         with open(f"{self.directory}.log", "ab") as log:
             self.process = subprocess.Popen(self._command, stdout=log, stderr=log)
-        until(self._is_live)
 
-    def _is_live(self) -> bool:
+    def _has_started(self) -> bool:
         assert self.process.poll() is None, self.log
         with contextlib.suppress(OSError):
-            return self.ask("GET", "/live").status == 200
+            # A node is live, with a message, while it opens its store.
+            response = self.ask("GET", "/live")
+            return response.status == 200 and "message" not in response.json
         return False
 
     def stop(self, by: int = signal.SIGKILL) -> int:
@@ -162,6 +191,11 @@ class Node:
 
     def queue(self, region: str) -> Any:
         return next(row for row in self.get("/state").json["regions"] if row["region"] == region)
+
+    def metrics(self) -> dict[str, float]:
+        """The value of each sample, by its name with its labels."""
+        samples = (line.rpartition(" ") for line in self.get("/metrics").text.splitlines() if line[0] != "#")
+        return {name: float(value) for name, _, value in samples}
 
     def problems(self) -> str:
         return " ".join(row["problem"] for row in self.get("/overview").json["problems"])
@@ -238,6 +272,18 @@ class ProgramTest(unittest.TestCase):
         (self.directory / name).mkdir()
         script = 'mount -t tmpfs -o size=32m none "$0" && exec "$@"'
         return ["unshare", "-rm", "sh", "-c", script, self.directory / name]
+
+    @contextlib.contextmanager
+    def etcd_outage(self) -> Iterator[None]:
+        """Stops etcd, and afterwards starts it again at the same address."""
+        self._etcd_process.kill()
+        self._etcd_process.wait()
+        yield
+        self._etcd_process = subprocess.Popen(
+            self._etcd_process.args, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        )
+        self.addCleanup(self._etcd_process.wait)
+        self.addCleanup(self._etcd_process.kill)
 
     def lose_etcd(self) -> None:
         self._etcd_process.kill()

@@ -40,7 +40,7 @@ class LocalNodeTest(ProgramTest):
             "has a local store", self.refusal("store", "--name", "r", "--etcd", f"127.0.0.1:{free_port()}")[1]
         )
         (self.directory / "store/data.mdb").unlink()
-        self.assertEqual(self.refusal("store")[0], 65)
+        self.assertEqual(self.refusal("store")[0], 66)
 
     def test_the_cause_of_a_failover_survives_every_copy(self) -> None:
         with contextlib.chdir(self.directory):

@@ -218,7 +218,7 @@ class RestoreTest(RestoringTest):
             tool("append", "s", "--region", "eu", stdin=writes([number]))
             tool("backup", "s", "--to", f"b{number}")
         outcomes = [self.restore(backup, "--to", "r1", "--epoch", 1).returncode for backup in ["b1", "b1", "b2"]]
-        self.assertEqual(outcomes, [0, 0, 65])
+        self.assertEqual(outcomes, [0, 0, 73])
         # Once the replica has run, its directory cannot start another log.
         node = self.replica()
         node.post("/append?region=eu", writes([3]))

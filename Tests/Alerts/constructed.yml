@@ -15,6 +15,26 @@ tests:
       - expr: max by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 12m
         exp_samples: [{"labels": "{alertname=\"HoldfastLogNotTrimmed\"}", "value": 1}]
+  - name: a total limit fills, a file is broken, a store is removed, and then a deployment is missing
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_total_limit_ratio{job="holdfast",instance="r1"}', values: '1x2 0.7x15'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="configuration"}', values: '0x2 1x2 0x12'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="storeUnusable"}', values: '0x5 1x2 0x9'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="noDeployment"}', values: '0x8 1x9'}
+    promql_expr_test:
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{"labels": "{alertname=\"HoldfastTotalNearlyFull\"}", "value": 1}]
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{"labels": "{alertname=\"HoldfastFileInvalid\"}", "value": 1}]
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{"labels": "{alertname=\"HoldfastAppendsRejected\"}", "value": 1}]
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{"labels": "{alertname=\"HoldfastNeedsOperator\"}", "value": 1}]
   - name: a replica reaches its reserve, its disk fills up, and then its certificate has two weeks left
     interval: 1m
     input_series:

@@ -15,7 +15,7 @@ UNCHANGING = {
     *(f"holdfast dlq {name}" for name in ["export", "list", "show"]),
     *(f"holdfast region {name}" for name in ["follow", "plan", "status"]),
     *(f"holdfast replication {name}" for name in ["check-source", "status"]),
-    *["holdfast-node help", "holdfast-node status", "POST /backup", "POST /read"],
+    *["holdfast-node check-config", "holdfast-node help", "holdfast-node status", "POST /backup", "POST /read"],
     # These two take no existing store.
     *["holdfast crashtest", "holdfast simulate"],
 }

@@ -1,6 +1,6 @@
 import ArgumentParser
-import Foundation
-import TextFormats
+import Holdfast
+import Platform
 import ToolOptions
 
 #if Server
@@ -10,7 +10,8 @@ import ToolOptions
         commandName: "holdfast-node",
         abstract: "Serve a store over HTTP and deliver its queues, standalone or replicated on etcd.",
         discussion: """
-            Without a subcommand, this runs a node. See 'holdfast-node help run' for the options.
+            Without a subcommand, this runs a node. See 'holdfast-node help run' for the options. The exit codes \
+            are those that 'holdfast --help' lists.
 
             Examples:
               holdfast-node ./data --region eu=http://127.0.0.1:9001/writes
@@ -19,29 +20,33 @@ import ToolOptions
               holdfast-node status --node http://127.0.0.1:7001
             """,
         version: programVersion,
-        subcommands: [Run.self, Status.self, Restore.self],
+        subcommands: [Run.self, Status.self, Restore.self, CheckConfig.self],
         defaultSubcommand: Run.self
     )
 
     static func main() async {
+        System.ignoreSignals()
+        FileDescriptors.occupyStandard()
         let words = Array(CommandLine.arguments.dropFirst())
+        do {
+            if words == [TOMLProcess.argument] { try TOMLProcess.main() } else { try await run(words) }
+        } catch {
+            guard error is Failure || error is HoldfastError || error is SystemError else { exit(withError: error) }
+            let failure = Failure(error)
+            // If standard error cannot be written, the message cannot be shown at all.
+            try? File(adopting: 2, path: "standard error").write(Array("holdfast-node: \(failure.message)\n".utf8))
+            exit(withError: ExitCode(failure.status.rawValue))
+        }
+    }
+
+    private static func run(_ words: [String]) async throws {
         // If the arguments parse as `run` with --etcd, the first word is a replica's directory even if it is the name
         // of a subcommand. For a local node, such a directory must be written as a path, such as './status'.
         let isReplica = (try? Run.parse(words))?.replica.etcd != nil
         let arguments = isReplica ? ["run"] + words : words
-        if let command = try? parseAsRoot(arguments) {
-            do { try command.checkRepeatedOptions(in: arguments) } catch { exit(withError: error) }
-        }
-        await main(arguments)
-    }
-}
-
-extension ExitCode {
-    /// Writes `message` to standard error, and creates the exit code for the caller to throw.
-    init(_ code: Int32, reporting message: String) {
-        // If standard error cannot be written, the message cannot be shown at all.
-        try? FileHandle.standardError.write(contentsOf: Data("holdfast-node: \(printable(message))\n".utf8))
-        self.init(code)
+        var command = try parseAsRoot(arguments)
+        try command.checkRepeatedOptions(in: arguments)
+        if var command = command as? any AsyncParsableCommand { try await command.run() } else { try command.run() }
     }
 }
 #else

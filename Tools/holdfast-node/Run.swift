@@ -16,13 +16,14 @@ struct Run: AsyncParsableCommand {
         abstract: "Run a node until SIGTERM.",
         discussion: """
             Without --etcd, the node serves the local store in the directory. If there is none, the first POST \
-            /configure creates it. With --etcd, the node is one of several replicas, and only the leader delivers the \
+            /configure creates it, unless --deployment or the file of --config declares the deployment. \
+            With --etcd, the node is one of several replicas, and only the leader delivers the \
             queues. Each queue is delivered to the URL that --region or --config gives for its region. On SIGTERM, the \
             node finishes the requests and sends that it has begun, and exits.
 
             If other machines can reach the HTTP API, protect it with a certificate and tokens. Otherwise, anyone who \
             can connect has full access. Certificate, token and configuration files are reloaded when they change, \
-            without a restart.
+            without a restart. SIGHUP also reloads the configuration file.
 
             Examples:
               holdfast-node ./data --region eu=http://127.0.0.1:9001/writes
@@ -41,8 +42,22 @@ struct Run: AsyncParsableCommand {
     var listen = "127.0.0.1:7001"
     @Option(help: "The URL, or HOST:PORT, at which other machines reach the HTTP API (default: --listen).")
     var advertise: String?
+    @Option(help: "A second HOST:PORT, for the probes and /metrics only. It has no TLS, and needs no token.")
+    var probeListen: String?
+    @Option(help: "The format of the log on standard error.")
+    var logFormat = NodeLog.Format.text
     @Option(
-        help: ArgumentHelp("A TOML file with the regions' URLs, headers and TLS files.", valueName: "file"),
+        help: ArgumentHelp(
+            "If there is no deployment yet, create one with these comma-separated regions. The first is the primary.",
+            valueName: "regions"
+        )
+    )
+    var deployment: String?
+    @Option(
+        help: ArgumentHelp(
+            "A TOML file with the regions' URLs, headers and TLS files, and the first deployment.",
+            valueName: "file"
+        ),
         completion: .file()
     )
     var config: String?
@@ -57,25 +72,33 @@ struct Run: AsyncParsableCommand {
     @OptionGroup(title: "Replicas")
     var retention: RetentionOptions
 
+    /// The signals with which scripts and sidecars ask a server to reload its files or to reopen its log.
+    private static let reloadSignals: [UnixSignal] = [.sighup, .sigusr1, .sigusr2]
+
     func run() async throws {
         System.obeyEndingSignals()
         FileDescriptors.raiseLimit()
-        // From here on, SIGINT and SIGTERM do not kill the process, but are buffered until it reads them from
-        // `signals`.
-        let signals = await UnixSignalsSequence(trapping: .sigint, .sigterm)
-        let node = try node()
+        // From here on, these signals do not kill the process, but are buffered until it reads them from `signals`.
+        let signals = await UnixSignalsSequence(trapping: [.sigint, .sigterm] + Self.reloadSignals)
+        LoggingSystem.bootstrap { [logFormat] in NodeLog(label: $0, format: logFormat) }
+        collectLibraryMetrics()
+        defer { LogOutput.standardError.flush() }
+        var logger = Logger(label: "holdfast-node")
+        logger[metadataKey: "holdfast.member"] = "\(name ?? "local")"
         do {
-            try await run(node, until: signals)
-        } catch let error as HoldfastError {
-            node.logger.critical(
+            try await run(try node(logger), until: signals)
+        } catch {
+            if error is ExitCode || error is ValidationError && logFormat == .text { throw error }
+            let failure = Failure(error)
+            logger.critical(
                 "The \(replica.etcd == nil ? "node" : "replica") has ended",
-                metadata: ["holdfast.error": "\(error)"]
+                metadata: ["holdfast.error": "\(failure.message)"]
             )
-            throw ExitCode(error.code == .inUse || error.code == .logUnavailable ? 75 : 65)
+            throw ExitCode(failure.status.rawValue)
         }
     }
 
-    private func node() throws -> NodeProcess {
+    private func node(_ logger: Logger) throws -> NodeProcess {
         guard name != nil || replica.etcd == nil else { throw ValidationError("A replica needs --name.") }
         let name = name ?? "local"
         // Node names follow the same rules as region names.
@@ -85,8 +108,6 @@ struct Run: AsyncParsableCommand {
             )
         }
         try checkDirectory()
-        var logger = Logger(label: "holdfast-node") { NodeLog(label: $0) }
-        logger[metadataKey: "holdfast.member"] = "\(name)"
         let endpoint = try APIEndpoint(listen, advertise: advertise, credentials, clients)
         if let exposure = endpoint.exposure {
             logger.warning(
@@ -97,12 +118,14 @@ struct Run: AsyncParsableCommand {
                 metadata: ["holdfast.http": "\(listen)", "holdfast.exposure": "\(exposure)"]
             )
         }
-        let file = try ConfigurationFile(config, beside: try regions.receivers())
+        let file = try ConfigurationFile(config, beside: try regions.settings(declaring: deployment))
         endpoint.credentials.logProblem(logger)
         return NodeProcess(
             name: name,
             directory: directory,
             endpoint: endpoint,
+            probeAddress: try probeListen.map(ListenAddress.init),
+            gate: StartupGate(name),
             configuration: file,
             deliveries: Deliveries(file.receivers, logger),
             certificates: [credentials.certificate, replica.certificate].compactMap(\.self),
@@ -139,6 +162,11 @@ struct Run: AsyncParsableCommand {
         let isSignalled = try await withThrowingTaskGroup(of: Bool.self) { group in
             group.addTask {
                 for await signal in signals {
+                    guard !Self.reloadSignals.contains(signal) else {
+                        node.logger.notice("A reload was requested", metadata: ["holdfast.signal": "\(signal)"])
+                        node.configuration.requestReload()
+                        continue
+                    }
                     node.logger.notice("Ending", metadata: ["holdfast.signal": "\(signal)"])
                     await drain(node)
                     break
@@ -146,7 +174,7 @@ struct Run: AsyncParsableCommand {
                 return true
             }
             group.addTask {
-                try await serve(node)
+                try await node.run { try await serve(node) }
                 return false
             }
             defer { group.cancelAll() }

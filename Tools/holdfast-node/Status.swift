@@ -2,6 +2,7 @@
 import ArgumentParser
 import Foundation
 import HTTPTransport
+import Holdfast
 import Platform
 import TextFormats
 import ServerAPI
@@ -13,6 +14,9 @@ struct Status: AsyncParsableCommand {
         discussion: """
             You can query any replica. Each problem that needs an operator is followed by the command or action to \
             take next.
+
+            Like 'holdfast', this reads HOLDFAST_TOKEN, HOLDFAST_AUTHORITY, HOLDFAST_CERTIFICATE and HOLDFAST_KEY from \
+            the environment. The options take precedence.
 
             Example:
               holdfast-node status --node http://10.0.0.1:7001
@@ -41,9 +45,10 @@ struct Status: AsyncParsableCommand {
         }
         let response = try await ask(url, address)
         guard let json = try? JSON(parsing: response), case .object(let members) = json,
-            let status = try? JSONDecoder().decode(ClusterStatus.self, from: Data(response))
+            let status = try? ClusterStatus(json)
         else {
-            throw Self.failure(
+            throw Failure(
+                .formatTooNew,
                 """
                 \(address) did not return a valid status. Either it is not a holdfast-node, or it runs an older \
                 version.
@@ -61,9 +66,15 @@ struct Status: AsyncParsableCommand {
     }
 
     private func ask(_ url: URL, _ address: String) async throws -> [UInt8] {
+        var files = credentials
+        let variables = NodeCredentials.tls
+        files.authority = files.authority ?? variables.authorityPath
+        if files.certificate == nil, let certificate = variables.certificatePath {
+            (files.certificate, files.key) = (certificate, variables.privateKeyPath ?? certificate)
+        }
         let client: ReplicaClient
         do throws(Credentials.Fault) {
-            client = ReplicaClient(credentials: try Credentials(credentials))
+            client = ReplicaClient(credentials: try Credentials(files), token: NodeCredentials.token)
         } catch {
             throw ValidationError(error.description)
         }
@@ -71,17 +82,22 @@ struct Status: AsyncParsableCommand {
         do throws(ReplicaClient.Failure) {
             response = try await client.read(url, atMost: Self.responseTimeoutMilliseconds)
         } catch {
-            throw Self.failure(
+            throw Failure(
+                .inUse,
                 "\(address) did not respond: \(error). Check that the node is running, or query another replica."
             )
         }
         guard response.status == 200 else {
             let text = String(decoding: response.body.prefix(500), as: UTF8.self)
-            throw Self.failure("\(address) responded with HTTP status \(response.status): \(text)")
+            let status: ExitStatus =
+                switch response.status {
+                case 401, 403, 407: .notPermitted
+                case 408, 429, 500...: .inUse
+                default: .formatTooNew
+                }
+            throw Failure(status, "\(address) responded with HTTP status \(response.status): \(text)")
         }
         return response.body
     }
-
-    private static func failure(_ message: String) -> ExitCode { ExitCode(69, reporting: message) }
 }
 #endif

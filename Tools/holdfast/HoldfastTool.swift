@@ -53,7 +53,7 @@ import ToolOptions
     static func main() async {
         System.ignoreSignals()
         System.obeyEndingSignals()
-        occupyStandardDescriptors()
+        FileDescriptors.occupyStandard()
         let arguments = Array(CommandLine.arguments.dropFirst())
         do {
             try SubcommandCheck.run(arguments)
@@ -82,14 +82,4 @@ import ToolOptions
             throw Append.savingInput(after: error, arguments)
         }
     }
-}
-
-/// Opens `/dev/null` for each standard descriptor that the caller has closed.
-///
-/// Otherwise the data file could get descriptor 1, and the result would be written into it. The descriptor opened here
-/// allows neither reading nor writing, so using it fails with an error.
-private func occupyStandardDescriptors() {
-    let pathOnly: CInt = 0x20_0000
-    // Each open takes the lowest free descriptor. It stays open, because `File` never closes descriptors 0 to 2.
-    while let file = try? File("/dev/null", pathOnly), file.descriptor <= 2 {}
 }

@@ -3,7 +3,7 @@ private import Dispatch
 internal import FoundationEssentials
 package import Holdfast
 private import Platform
-internal import TextFormats
+package import TextFormats
 
 /// Reads and changes the store of a `holdfast-node` through its HTTP API; each call blocks until the response.
 package struct NodeClient: Sendable {
@@ -33,7 +33,7 @@ package struct NodeClient: Sendable {
         defer { Self.caches.withLock { [cache] in $0[base] = cache } }
         var owner: String?
         let excerpt = try cache.read(request) { (request) throws(HoldfastError) in
-            let body = try post("/read", request.json.text, seconds: 60, isChange: false)
+            let body = try call("/read", request.json.text, seconds: 60, isChange: false)
             do throws(JSONError) {
                 let members = JSONFields(json: try JSON(parsing: body)) ?? [:]
                 owner = try members.optional("openedBy")
@@ -52,12 +52,22 @@ package struct NodeClient: Sendable {
         let isLong = ["fail", "switchover"].contains(request.kind)
         let seconds = milliseconds >= 0 ? UInt64(milliseconds / 1000 + 1) : isLong ? 2 * 3600 : 300
         let isChange = ControlOperation.all[request.kind]?.role != .read
-        let body = try post("/control", request.linked, seconds: seconds, isChange: isChange)
+        let body = try call("/control", request.linked, seconds: seconds, isChange: isChange)
         guard let response = try? ControlMessage(decoding: body[...]) else {
             throw errors.unreadable("it is not a control message")
         }
         guard response.kind == "ok" else { throw try response.read(HoldfastError.init) }
         return response
+    }
+
+    /// The problems that the node's status shows, as `GET /overview` lists them.
+    package func problems() throws(HoldfastError) -> [JSONFields] {
+        let body = try call("/overview", nil, seconds: 60, isChange: false)
+        do throws(JSONError) {
+            return try (JSONFields(json: try JSON(parsing: body)) ?? [:]).required("problems")
+        } catch {
+            throw errors.unreadable(error.description)
+        }
     }
 
     /// Downloads the data file of a new backup to `path`, which must not exist yet.
@@ -66,7 +76,7 @@ package struct NodeClient: Sendable {
         let failure = Lock<SystemError?>(nil)
         do throws(HoldfastError) {
             // The node responds only after it has copied and verified the whole store.
-            _ = try post("/backup", [], seconds: 2 * 3600, isChange: false) { piece in
+            _ = try call("/backup", [], seconds: 2 * 3600, isChange: false) { piece in
                 do throws(SystemError) { try file.write(piece) } catch { failure.withLock { $0 = error } }
                 return failure.withLock { $0 == nil }
             }
@@ -75,9 +85,10 @@ package struct NodeClient: Sendable {
         }
     }
 
-    private func post(
+    /// Posts `body`, or sends a `GET` if it is nil.
+    private func call(
         _ route: String,
-        _ body: [UInt8],
+        _ body: [UInt8]?,
         seconds: UInt64,
         isChange: Bool,
         download: (@Sendable ([UInt8]) -> Bool)? = nil
@@ -86,7 +97,7 @@ package struct NodeClient: Sendable {
         do {
             let address = try HTTPAddress(base + route)
             request = try CurlRequest(
-                "POST",
+                body == nil ? "GET" : "POST",
                 address.url,
                 as: address.text,
                 type: "text/plain",
@@ -107,7 +118,7 @@ package struct NodeClient: Sendable {
         case .success(let response) where response.isBroken:
             throw errors.noResponse("the response was cut off", isInDoubt: isChange)
         case .success(let response) where response.status == 200 && !response.isWebPage: return response.body
-        case .success(let response): throw errors.refusal(response, requestBytes: body.count, isChange: isChange)
+        case .success(let response): throw errors.refusal(response, requestBytes: body?.count ?? 0, isChange: isChange)
         }
     }
 

@@ -111,7 +111,7 @@ extension RegionFailoverController {
         let now = now
         var isDropping = false
         let queues = try await statistics()
-        gauges.report(total: try await totalLimits().use(of: queues))
+        gauges.report(total: try await totalLimits().pressure(on: queues))
         for queue in queues {
             gauges.report(queue, now: now)
             guard queue.limits.overflow == .dropOldest, let most = queue.limits.ageMaxMilliseconds else { continue }

@@ -27,9 +27,15 @@ extension ReplicatedQueues: ControlTarget {
         _ ifEpoch: UInt64?,
         _ waitMilliseconds: Int64
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        new.isEmpty
-            ? try await controller.append(writes, to: regions, ifEpoch: ifEpoch)
-            : try await controller.append(new: new, to: regions, ifEpoch: ifEpoch)
+        do throws(HoldfastError) {
+            return new.isEmpty
+                ? try await controller.append(writes, to: regions, ifEpoch: ifEpoch)
+                : try await controller.append(new: new, to: regions, ifEpoch: ifEpoch)
+        } catch {
+            // Only the replica that was asked counts a refusal, so the sum over all replicas is the total.
+            if !error.isOutage { store.countRefusedCall() }
+            throw error
+        }
     }
 
     func execute(_ command: FailoverCommand, by caller: String) async throws(HoldfastError) -> FailoverOutcome {

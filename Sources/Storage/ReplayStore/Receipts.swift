@@ -202,4 +202,19 @@ extension TotalLimits {
         }
         return [use(entriesMax, \.entries), use(bytesMax, \.storedBytes)].compactMap { $0 }.max()
     }
+
+    /// Returns how close these limits are to rejecting or dropping some region's writes, which they do at 1.
+    ///
+    /// This can be far above ``use(of:)``, because a queue cannot use the shares that are reserved for other regions.
+    package func pressure(on queues: [QueueStatistics]) -> Double? {
+        guard let total = use(of: queues) else { return nil }
+        let limits = Dictionary(queues.map { ($0.region, $0.limits) }) { first, _ in first }
+        func fullest(_ most: UInt64?, _ value: (QueueStatistics) -> UInt64) -> Double {
+            guard let most else { return 0 }
+            let shares = TotalShares(of: most, limits)
+            let uses = Dictionary(queues.map { ($0.region, value($0)) }) { first, _ in first }
+            return uses.map { min(1, Double($0.value) / Double(max(1, shares.allowed($0.key, uses)))) }.max() ?? 0
+        }
+        return max(total, fullest(entriesMax, \.entries), fullest(bytesMax, \.storedBytes))
+    }
 }

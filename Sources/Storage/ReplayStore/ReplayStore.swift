@@ -18,6 +18,8 @@ package final class ReplayStore: Sendable {
     /// The store's identity.
     package let storeID: StoreID
     package let options: StoreOptions
+    /// Where the store's files were when it was opened.
+    package let files: OpenFiles
     let groupCommit: GroupCommit
     package let codec: FrameCodec
     private let processID = System.processID
@@ -53,6 +55,7 @@ package final class ReplayStore: Sendable {
     ) {
         self.path = path
         self.codec = core.codec
+        self.files = core.space.place
         self.options = options
         self.groupCommit = groupCommit
         self.storeID = core.superblock.store
@@ -314,7 +317,7 @@ package final class ReplayStore: Sendable {
         }
     }
 
-    /// Increments the metric of refused calls for an append that waited for queue capacity and was finally rejected.
+    /// Increments the metric of refused calls for an append that was rejected after a wait, or by the replicated log.
     package func countRefusedCall() { StoreMetrics().refusedCall() }
 
     private func cancel(_ call: AppendCall) {

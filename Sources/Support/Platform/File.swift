@@ -66,7 +66,7 @@ package struct FileIdentity: Sendable, Hashable {
     }
 
     /// Creates an unnamed file in memory with the content `bytes`, positioned at its start.
-    static func memory(_ name: String, holding bytes: [UInt8]) throws(SystemError) -> File {
+    package static func memory(_ name: String, holding bytes: [UInt8]) throws(SystemError) -> File {
         let closeOnExec: UInt32 = 1
         let descriptor = unsafe memfd_create(name, closeOnExec)
         guard descriptor >= 0 else { throw SystemError(call: "memfd_create", number: errno, path: name) }

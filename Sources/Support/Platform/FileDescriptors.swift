@@ -25,6 +25,15 @@ package enum FileDescriptors {
         unsafe setrlimit(resource, &limits)
     }
 
+    /// Opens `/dev/null` for each standard descriptor that the caller has closed.
+    ///
+    /// Otherwise the data file could get descriptor 1 or 2, and output would be written into it. The descriptor opened
+    /// here allows neither reading nor writing, so using it fails with an error.
+    package static func occupyStandard() {
+        // Each open takes the lowest free descriptor. It stays open, because `File` never closes descriptors 0 to 2.
+        while let file = try? File("/dev/null", pathOnly), file.descriptor <= 2 {}
+    }
+
     /// Whether a new connection would still leave the highest `count` descriptors free.
     ///
     /// The kernel always assigns the lowest free number, so a trial descriptor shows how many are in use below it.

@@ -44,7 +44,7 @@ package struct QueueMetrics: Sendable {
             let samples: Samples =
                 switch name {
                 // This is the only metric that covers all queues together, so it has no `region` label.
-                case .totalLimitRatio: [([], .real(limits.use(of: queues) ?? 0))]
+                case .totalLimitRatio: [([], .real(limits.pressure(on: queues) ?? 0))]
                 case .lostWrites: queues.flatMap(lost)
                 case .regionState, .awaitsReadmission: statuses.flatMap { $0.samples(name) }
                 default:

@@ -98,7 +98,8 @@ struct AccessTests {
             (all[..<0], "--http-authority"), (all[..<2], "--http-certificate"), (all[..<6], "Bearer TOKEN"),
         ] {
             let refused = try await status(options)
-            #expect(refused.status == 69 && refused.errorOutput.contains(word), "\(options): \(refused.errorOutput)")
+            #expect(refused.status == (options.count == 6 ? 77 : 75))
+            #expect(refused.errorOutput.contains(word), "\(options): \(refused.errorOutput)")
         }
     }
 

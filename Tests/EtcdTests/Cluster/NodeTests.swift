@@ -158,7 +158,7 @@ struct NodeTests {
         try await cluster.etcd.waitUntilHealthy()
         let (lost, other) = (cluster.nodes[0], cluster.nodes[1])
         try lost.start()
-        #expect(lost.ended() == .exited(65))
+        #expect(lost.ended() == .exited(1))
         #expect(lost.log.contains("logWentBack"))
         // A replica that starts empty accepts etcd's state. The other one still detects that the log differs from its
         // own.
@@ -168,7 +168,7 @@ struct NodeTests {
         #expect(try await queue(cluster, 1).next == 11)
         for sequence in 101...140 { try await cluster.ask(1, "POST", "/append?region=eu", Self.line(sequence)) }
         try lost.start()
-        #expect(lost.ended() == .exited(65))
+        #expect(lost.ended() == .exited(1))
         #expect(lost.log.contains("logConflict") || lost.log.contains("has none there"))
     }
 

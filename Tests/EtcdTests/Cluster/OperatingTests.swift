@@ -297,7 +297,7 @@ struct OperatingTests {
             #expect(outcome.errorOutput.contains("'nowhere' is not HOST:PORT"), "\(directory): \(outcome.errorOutput)")
         }
         let status = try Tool.run(["status", "--node", "127.0.0.1:1"], program: Tool.path("holdfast-node"))
-        #expect(status.status == 69)
+        #expect(status.status == 75)
         #expect(status.errorOutput.contains("http://127.0.0.1:1 did not respond"))
     }
 }

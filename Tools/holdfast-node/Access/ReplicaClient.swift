@@ -21,6 +21,8 @@ struct ReplicaClient: Sendable {
     private static let silenceTimeout = TimeAmount.seconds(60)
 
     let credentials: Credentials
+    /// The token to send if the credentials have none.
+    var token: String?
 
     /// Returns the status code and the complete body of the response.
     func read(_ url: URL, atMost milliseconds: Int64) async throws(Failure) -> (status: Int, body: [UInt8]) {
@@ -70,7 +72,7 @@ struct ReplicaClient: Sendable {
         let host = ListenAddress.host(of: url)
         let name = host.contains(":") ? "[\(host)]" : host
         var headers: HTTPHeaders = ["Host": name + (url.port.map { ":\($0)" } ?? ""), "Connection": "close"]
-        if let token = credentials.tokens?.own { headers.add(name: "Authorization", value: "Bearer \(token)") }
+        if let token = credentials.tokens?.own ?? token { headers.add(name: "Authorization", value: "Bearer \(token)") }
         return HTTPRequestHead(
             version: .http1_1,
             method: .GET,

@@ -27,9 +27,8 @@ extension NodeProcess {
             throw ValidationError(printable(error.message))
         }
         try await closing(log.close) {
-            let cluster = try await identity(of: log)
-            try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
             let replica = retention.replica(name, logger, executor)
+            let cluster = try await connect(to: log, replica)
             let machine = try await FailoverStateMachine.open(
                 at: directory + "/replica",
                 cluster: cluster,
@@ -44,16 +43,11 @@ extension NodeProcess {
     }
 
     private func serve(_ machine: FailoverStateMachine, _ log: EtcdLog, _ options: ReplicaOptions) async throws {
-        let snapshots = HTTPSnapshots(directory: directory + "/snapshots", endpoint)
-        let replica = Replica(machine, log, transport: snapshots, options: options) { replica in
+        let cluster = cluster(on: log)
+        let replica = Replica(machine, log, transport: cluster.snapshots, options: options) { replica in
             try await RegionReplays(ReplicatedController(replica).target, member: name, deliveries, shutdown).run()
         }
         let controller = ReplicatedController(replica)
-        let cluster = ClusterOnEtcd(
-            log: log,
-            snapshots: snapshots,
-            client: ReplicaClient(credentials: endpoint.credentials)
-        )
         let ownName = NodeName(
             log: log,
             name: name,
@@ -71,6 +65,37 @@ extension NodeProcess {
             group.addTask { try await ownName.keep() }
             for try await _ in group {}
         }
+    }
+
+    private func cluster(on log: EtcdLog) -> ClusterOnEtcd {
+        ClusterOnEtcd(
+            log: log,
+            snapshots: HTTPSnapshots(directory: directory + "/snapshots", endpoint),
+            client: ReplicaClient(credentials: endpoint.credentials)
+        )
+    }
+
+    /// Returns the cluster ID of the log, and serves reads of the local state for as long as etcd does not respond.
+    ///
+    /// The replica itself does not run meanwhile, so it writes nothing to a log that may turn out to be another one.
+    private func connect(to log: EtcdLog, _ options: ReplicaOptions) async throws -> [UInt8] {
+        if let cluster = await within(1000, { try? await log.identity().cluster }) { return cluster }
+        try Task.checkCancellation()
+        let machine = await FailoverStateMachine.openWithoutLog(at: directory + "/replica", options: storeOptions)
+        let reader = machine.map {
+            api(of: ReplicaBackend(ReplicatedController(Replica($0, log, options: options)), cluster(on: log)))
+        }
+        // Otherwise systemd would restart the replica after its start timeout.
+        ServiceManager.reportReady()
+        var found: [UInt8] = []
+        try await closing(
+            { await machine?.close() },
+            after: {
+                found = try await gate.waitingForLog(reader: reader) { try await identity(of: log) }
+            }
+        )
+        try Task.checkCancellation()
+        return found
     }
 
     /// Returns the cluster ID of the log, retrying until etcd responds.

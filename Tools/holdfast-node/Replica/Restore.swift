@@ -70,8 +70,7 @@ struct Restore: AsyncParsableCommand {
             (outcome, running) = try await restore(etcd.etcd ?? "")
         } catch let error as HoldfastError {
             let isTemporary = [.inUse, .logUnavailable, .outcomeUnknown].contains(error.code)
-            let code: Int32 = isTemporary ? 75 : error.code == .invalidConfiguration ? 64 : 65
-            throw ExitCode(code, reporting: "\(error)" + (isTemporary ? " Then run this command again." : ""))
+            throw isTemporary ? Failure(.inUse, "\(error) Then run this command again.") : Failure(error)
         }
         let primary = outcome.awaitsPrimary ? "not known yet" : outcome.actingPrimary.rawValue
         var lines = [

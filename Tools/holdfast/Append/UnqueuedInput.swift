@@ -1,4 +1,5 @@
 import Glibc
+import Holdfast
 import Platform
 import TextFormats
 

@@ -20,7 +20,7 @@ struct Diagnostics {
 
     let store: String
     /// The process that has the store open for writing; nil if there is none.
-    private(set) var holder: String?
+    var holder: String?
     /// Whether the disk is too full for appends.
     private(set) var isDiskFull = false
     private(set) var results: [Result] = []
@@ -65,12 +65,6 @@ struct Diagnostics {
         checkAddressSpace()
         let libraries = "LMDB \(LMDB.Environment.version), zstd \(FrameCodec.version)"
         note(.ok, "versions", "holdfast \(programVersion), \(libraries).")
-    }
-
-    /// Checks that the node responds; replaces ``checkEnvironment()`` for a URL, whose files are on another machine.
-    mutating func checkNode() throws {
-        holder = try StoreLocation(store).owner().map(Advice.owner)
-        note(.ok, "node", "The node responds. To check its files and its disk, run 'holdfast doctor' on its machine.")
     }
 
     /// Reports `lock.mdb` or `reserve` if it is a symbolic link or a directory instead of a regular file.
@@ -134,6 +128,17 @@ struct Diagnostics {
         }
     }
 
+    private mutating func checkTotalLimit(_ state: StoreState, _ reader: StoreReader) throws(HoldfastError) {
+        let limits = try reader.withSnapshot { (view) throws(HoldfastError) in try view.totalLimits() }
+        guard let use = limits.pressure(on: state.queues), use >= ProblemKind.limitUseMax else { return }
+        note(
+            .warn,
+            ProblemKind.totalLimit.rawValue,
+            "A queue is at \(Int(min(use, 10) * 100)) % of what the total limit leaves it.",
+            "Deliver the queued writes, or raise the limit with 'holdfast region limits'."
+        )
+    }
+
     /// Opens the store for reading, and checks its contents.
     mutating func checkContents() {
         do throws(HoldfastError) {
@@ -162,6 +167,7 @@ struct Diagnostics {
                 )
             }
             if !place.isRemote { checkClock(state) }
+            if !place.isRemote { try checkTotalLimit(state, reader) }
             examineRegions(state, reader)
         } catch {
             let failure = Failure(error)

@@ -8,7 +8,8 @@ struct Doctor: ParsableCommand {
         abstract: "Diagnose a store, its disk and its settings, and suggest fixes.",
         discussion: """
             This changes nothing, takes no lock, and works while another process has the store open. The exit code is \
-            0 unless a check fails. Given the URL of a node, it checks only the data and the regions.
+            0 unless a check fails. Given the URL of a node, it checks the data and the regions, and reports every \
+            problem of the node's status.
 
             Entries dropped by a limit and dead letters discarded with 'dlq drop' both count as dropped; 'holdfast \
             lost' lists them with the reason.
@@ -29,8 +30,12 @@ struct Doctor: ParsableCommand {
             throw HoldfastError(code: .notFound, message: "'\(store)/data.mdb' does not exist.").at(store)
         }
         var examination = Diagnostics(store: store)
-        if isRemote { try examination.checkNode() } else { examination.checkEnvironment() }
-        examination.checkContents()
+        if isRemote {
+            try examination.checkNode()
+        } else {
+            examination.checkEnvironment()
+            examination.checkContents()
+        }
         let printer = ListPrinter(format.forList)
         for result in examination.results {
             let advised = result.message + (result.action.map { " \($0)" } ?? "")

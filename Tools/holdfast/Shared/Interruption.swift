@@ -1,5 +1,6 @@
 import ArgumentParser
 import Glibc
+import Holdfast
 import Platform
 import TextFormats
 

@@ -38,6 +38,12 @@ extension Replica {
         return outcome
     }
 
+    /// Throws `full` if the disk of some replica has no room for an append of `bytes`.
+    package func checkRoomForAppend(of bytes: UInt64) throws(HoldfastError) {
+        var trial = admission.withLock { $0 }
+        try trial.admit(bytes, queueBytes: stateMachine.queueBytes)
+    }
+
     /// The number of bytes that a command writes; nil if it does not make the store larger.
     private func growth(by command: FailoverCommand) async throws(HoldfastError) -> (Int, SpaceAdmission.Purpose)? {
         func size(_ frames: [LogFrame]) -> Int { frames.reduce(0) { $0 + $1.bytes.count } }

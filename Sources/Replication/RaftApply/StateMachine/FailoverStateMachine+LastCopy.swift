@@ -1,4 +1,5 @@
 internal import Holdfast
+internal import Platform
 internal import ReplayFormat
 public import ReplayStore
 
@@ -36,6 +37,16 @@ extension FailoverStateMachine {
                 throw error as? HoldfastError ?? HoldfastError(code: code, message: "Reading the log failed: \(error).")
             }
         }
+    }
+
+    /// Opens an existing replica for reading while its log is unreachable; nil unless it has a sound store.
+    ///
+    /// The caller must not run the replica, because nothing has shown yet that the log is still the store's own.
+    package static func openWithoutLog(at path: String, options: StoreOptions) async -> FailoverStateMachine? {
+        guard FileSystem.exists(path), let directory = try? ReplicaDirectory(path), let name = try? directory.current(),
+            case .replicated(let cluster)? = directory.superblock(of: name)?.mode
+        else { return nil }
+        return try? await open(directory, cluster, options) { () async throws(HoldfastError) in false }
     }
 }
 
@@ -102,7 +113,7 @@ extension ReplicaDirectory {
         )
     }
 
-    private func superblock(of name: String) -> Superblock? {
+    fileprivate func superblock(of name: String) -> Superblock? {
         try? StoreReader.open(store(name)).withSnapshot { $0.superblock }
     }
 }

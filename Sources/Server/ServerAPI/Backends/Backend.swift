@@ -26,6 +26,12 @@ package protocol Backend: Sendable {
     /// Creates a temporary directory for a copy of the store, which the caller removes.
     func makeRoomForCopy() async throws(HoldfastError) -> ScratchDirectory
 
+    /// Throws `full` if there is no disk space for an append of `bytes`.
+    func checkRoom(for bytes: Int) async throws(HoldfastError)
+
+    /// Creates the deployment unless one exists or has existed; returns whether this call has created it.
+    func declare(_ deployment: DeploymentChange) async throws -> Bool
+
     /// Creates the store for the first `/configure` request; returns false if the store already exists.
     func create(_ change: () throws -> DeploymentChange) async throws -> Bool
 }
@@ -37,6 +43,16 @@ extension Backend {
     var isSending: Bool { replicated?.replica.isLeading ?? true }
     /// The store's current time, against which the ages of queued entries are measured.
     var time: Timestamp { replicated?.replica.stateMachine.time ?? target?.now ?? Timestamp(milliseconds: 0) }
+
+    /// Why the store takes no changes: it has stopped, or its files were removed, renamed or replaced.
+    var defect: HoldfastError? { failure ?? target?.store.files.gone }
+
+    /// Why the store would reject an ordinary append to any queue; nil if it would not.
+    func refusal() async -> HoldfastError? {
+        if let defect { return defect }
+        do throws(HoldfastError) { try await checkRoom(for: 64 << 10) } catch { return error }
+        return nil
+    }
 
     func requireTarget() throws(HoldfastError) -> any ControlTarget {
         guard let target else { throw .awaitsConfigure }

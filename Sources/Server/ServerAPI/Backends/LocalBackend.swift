@@ -54,6 +54,31 @@ package final class LocalBackend: Backend {
         try system { () throws(SystemError) in try ScratchDirectory(in: Self.scratchParent) }
     }
 
+    package func checkRoom(for bytes: Int) async throws(HoldfastError) {
+        let isTight = (try? FileSystem.freeBytes(at: path)) ?? .max < 1 << 20
+        guard let store = target?.store, isTight || store.spaceRefusal != nil else { return }
+        // The last refusal may be out of date, because a load balancer sends no appends to a node that is not ready. An
+        // empty transaction asks for the space again.
+        try await store.transact(adding: [bytes]) { (_) throws(HoldfastError) in }
+    }
+
+    package func declare(_ deployment: DeploymentChange) async throws -> Bool {
+        try await create {
+            // LOCK records whether the directory had a store, which opening has checked. Without that file, any other
+            // one may be what remains of a store.
+            let remains = FileSystem.exists(path + "/LOCK") ? [] : try FileSystem.occupants(of: path)
+            let recovered = (try? FileSystem.names(in: path + "/" + FileSystem.lostAndFound)) ?? []
+            guard let name = remains.first ?? recovered.first.map({ FileSystem.lostAndFound + "/" + $0 }) else {
+                return deployment
+            }
+            throw HoldfastError(
+                code: .alreadyExists,
+                message: "'\(path)' has no store, but contains '\(name)', so the declared deployment was not created. "
+                    + "If a store has gone missing, restore it. Otherwise give the node an empty directory."
+            )
+        }
+    }
+
     package func create(_ change: () throws -> DeploymentChange) async throws -> Bool {
         try await exclusively {
             try await openIfPresent()

@@ -51,6 +51,27 @@ package struct ReplicaBackend: Backend {
         return try replica.stateMachine.makeScratchDirectory()
     }
 
+    package func checkRoom(for bytes: Int) throws(HoldfastError) {
+        try replica.checkNotWaitingForSpace()
+        try replica.checkRoomForAppend(of: UInt64(bytes))
+    }
+
+    package func declare(_ deployment: DeploymentChange) async throws -> Bool {
+        // An empty replica of an existing deployment has its state after the read barrier, or fails it.
+        guard try requireTarget().machine == nil, try await view(.linearizable).machine == nil else { return false }
+        // Only a log without a deployment ignores the epoch, and no deployment has the epoch 0. So the command changes
+        // nothing if another replica or an operator was faster.
+        let limits = deployment.limits(changing: .unlimited)
+        let command = FailoverCommand.configure(deployment.configuration, limits: limits, force: false, ifEpoch: 0)
+        do throws(HoldfastError) {
+            _ = try await requireTarget().perform(command, adding: [])
+            return true
+        } catch {
+            guard error.code == .staleEpoch else { throw error }
+            return false
+        }
+    }
+
     /// Always returns false, because a replica creates its store at start-up, before any `/configure` request.
     package func create(_ change: () throws -> DeploymentChange) -> Bool { false }
 

@@ -1,4 +1,3 @@
-internal import Foundation
 internal import Holdfast
 internal import RaftApply
 internal import TextFormats
@@ -31,9 +30,7 @@ extension NodeAPI {
     /// Builds the response to `/overview`: the status, its problems, and the last hour of each queue's statistics.
     func overview() async throws -> JSON {
         let status = try await status()
-        let problems = try JSONDecoder().decode(ClusterStatus.self, from: Data(status.line.utf8)).problems(
-            server().address
-        )
+        let problems = try ClusterStatus(status).problems(server().address)
         let now = history.sample(try await backend.view(.local).queues, at: backend.time)
         return .object([
             ("status", status), ("problems", .array(problems.map(\.json))), ("history", history.json(and: now)),

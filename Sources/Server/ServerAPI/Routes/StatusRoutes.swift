@@ -49,7 +49,8 @@ extension Route {
                 "Shows the status with its problems, and the last hour of each queue.",
                 [],
                 returns: .json([
-                    "status": statusSchema, "problems": .list(["problem": .text, "next": .text, "isCommand": .flag]),
+                    "status": statusSchema,
+                    "problems": .list(["problem": .text, "next": .text, "isCommand": .flag, "kind": .text]),
                     "history": .list(["region": .region, "agoMs": .integer, "entries": .count, "oldestMs": .integer]),
                 ])
             ) { api, _ in .json(try await api.overview()) },
@@ -103,5 +104,6 @@ extension Route {
         "disk?": ["freeBytes": .count, "totalBytes": .count],
         "regions": .list(regionStatus), "needsCredentials": .flag, "exposure?": .text, "credentialsProblem?": .text,
         "configurationProblem?": .text, "certificates": .list(["path": .text, "validMs": .integer]),
+        "totalLimitUse?": .number, "refusal?": ["code": .text, "message": .text],
     ]
 }

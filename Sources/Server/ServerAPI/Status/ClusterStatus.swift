@@ -1,4 +1,5 @@
-internal import TextFormats
+internal import Foundation
+package import TextFormats
 
 /// The response to `GET /status`, from which `holdfast-node status` builds its tables.
 package struct ClusterStatus: Decodable {
@@ -91,6 +92,11 @@ package struct ClusterStatus: Decodable {
         var validMs: Int64
     }
 
+    struct Refusal: Decodable {
+        var code: String
+        var message: String
+    }
+
     var member: String
     var appliedIndex: UInt64
     var lastIndex: UInt64?
@@ -116,11 +122,17 @@ package struct ClusterStatus: Decodable {
     var certificates: [Certificate]?
     /// The disk of the node that was queried.
     var disk: Disk?
+    /// How close the total limit is to rejecting writes, which it does at 1; nil without one.
+    var totalLimitUse: Double?
+    /// Why the store of the node that was queried rejects all appends; nil if it accepts them.
+    var refusal: Refusal?
 
     var isLocal: Bool { mode == "local" }
 }
 
 extension ClusterStatus {
+    package init(_ json: JSON) throws { self = try JSONDecoder().decode(Self.self, from: Data(json.text)) }
+
     /// The output for a terminal: the tables, then the problems.
     package func table(_ problems: [Problem]) -> [String] {
         let sender = isLocal ? "It has a local store" : leader.map { "The leader is \($0)" } ?? "No leader is known"

@@ -10,13 +10,13 @@ extension NodeAPI {
     /// log up to that index.
     private static let (logMilliseconds, catchUpMilliseconds): (Int64, Int64) = (1000, 500)
 
-    /// The health check, which fails if the store has stopped or the replica is waiting for a snapshot.
+    /// The health check, which fails if the store has stopped or is gone, or the replica is waiting for a snapshot.
     ///
     /// An etcd outage alone does not make it fail.
     func health() -> APIResponse {
         let replica = backend.replicated?.replica
         let missing = replica?.missingSnapshot.map { "waits for a snapshot that is newer than index \($0)" }
-        let trouble = backend.failure.map { "stopped: \($0)" } ?? missing
+        let trouble = backend.defect.map { "stopped: \($0)" } ?? missing
         // A failure to trim the log appears in the text but does not fail the check, because the replica still works.
         let trim = replica?.trimFailure.map { "; the log grows, since it cannot be trimmed: \($0)" } ?? ""
         return .text(
@@ -26,13 +26,15 @@ extension NodeAPI {
     }
 
     /// The liveness check; if it fails, a supervisor should restart the process.
+    ///
+    /// A restart takes a new LOCK file, but does not bring back a data file that was moved or removed.
     func live() -> APIResponse {
-        let failure = backend.failure
+        let failure = backend.defect.flatMap { $0.reason == .movedStore ? nil : $0 }
         let members: JSONFields = ["live": failure == nil, "member": backend.name, "message": failure.map { "\($0)" }]
         return .json(members.json, failure == nil ? 200 : 503)
     }
 
-    /// The readiness check, which succeeds if the node can serve requests.
+    /// The readiness check, which succeeds if the node can accept appends.
     ///
     /// A replica must have applied every entry that the log had when the request arrived, and the log must accept
     /// writes.
@@ -52,7 +54,9 @@ extension NodeAPI {
 
     private func obstacle(_ last: UInt64?) async -> Obstacle? {
         guard shutdown.phase == .running else { return ("stopping", "The node is shutting down.") }
-        if let failure = backend.failure { return ("stopped", "The replica has stopped: \(failure)") }
+        if let refusal = await backend.refusal() {
+            return refusal.code == .full ? ("full", refusal.message) : ("stopped", "The store has stopped: \(refusal)")
+        }
         if let replicated = backend.replicated, let obstacle = await Self.obstacle(last, replicated) { return obstacle }
         return backend.target?.machine == nil ? ("notConfigured", HoldfastError.awaitsConfigure.message) : nil
     }
@@ -68,7 +72,6 @@ extension NodeAPI {
                 """
             )
         }
-        do throws(HoldfastError) { try replica.checkNotWaitingForSpace() } catch { return ("full", error.message) }
         guard let last else { return ("logUnavailable", "etcd is not responding.") }
         if let failure = await backend.writeFailure() { return ("logUnavailable", "etcd takes no writes: \(failure)") }
         guard await within(catchUpMilliseconds, { try? await replica.wait(for: .index(last)) }) == nil else {

@@ -6,11 +6,18 @@ internal import TextFormats
 /// The metrics of a node, in the text format of Prometheus.
 extension NodeAPI {
     private static let growth = Lock(QueueGrowth())
+    /// The timeout for reading from etcd, after which the cluster's metrics are omitted.
+    private static let logMilliseconds: Int64 = 1000
 
     func metrics() async throws -> String {
         var exposition = Exposition()
         let view = try await backend.view(.local)
-        await backend.replicated?.add(to: &exposition)
+        let progress = await backend.replicated?.progress(within: Self.logMilliseconds)
+        let failure = progress == nil ? nil : await backend.replicated?.writeFailure()
+        backend.replicated?.add(to: &exposition, progress, takesWrites: progress != nil && failure == nil)
+        let status = try ClusterStatus(try await status(view, progress, writeFailure: failure, asksLeader: false))
+        exposition.add(problems: status.problems("").map(\.kind))
+        LibraryMetrics.shared.add(to: &exposition, regions: view.queues.map(\.region), isSending: backend.isSending)
         let stored = try await backend.target?.store.read { (view) throws(HoldfastError) in try QueueMetrics(view) }
         stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time)
         addDeployment(view, to: &exposition)
@@ -19,6 +26,13 @@ extension NodeAPI {
             exposition.add("holdfast_disk_free_bytes", "The free space on the disk of this node.", disk.free)
             exposition.add("holdfast_disk_size_bytes", "The total size of this node's disk.", disk.total)
         }
+        let server = server()
+        exposition.add(
+            "holdfast_dropped_log_lines_total",
+            .counter,
+            help: "Lines of this node's log that were lost, because standard error did not take them.",
+            [([], .whole(server.droppedLogLines))]
+        )
         deliveries.add(to: &exposition, backend.isSending ? view.queues : [])
         exposition.add(
             "holdfast_failovers_total",
@@ -30,7 +44,7 @@ extension NodeAPI {
             "holdfast_certificate_expiry_timestamp_seconds",
             .gauge,
             help: "When a certificate of this node expires, in seconds since 1970.",
-            server().certificates.sorted { $0.key < $1.key }.map {
+            server.certificates.sorted { $0.key < $1.key }.map {
                 ([("path", $0.key)], .whole(UInt64(clamping: $0.value)))
             }
         )
@@ -98,6 +112,21 @@ extension NodeAPI {
 }
 
 extension Exposition {
+    mutating func add(problems: [ProblemKind]) {
+        add(
+            "holdfast_problems",
+            .gauge,
+            help: "The number of problems of this kind in the node's status.",
+            ProblemKind.allCases.map { kind in
+                ([("kind", kind.rawValue)], .whole(UInt64(problems.count { $0 == kind })))
+            }
+        )
+    }
+
+    mutating func add(logTakesWrites: Bool) {
+        add("holdfast_log_reachable", "1 while etcd accepts writes from this replica.", logTakesWrites ? 1 : 0)
+    }
+
     /// Adds a gauge without labels.
     fileprivate mutating func add(_ name: String, _ help: String, _ value: UInt64) {
         add(name, .gauge, help: help, [([], .whole(value))])
@@ -105,10 +134,7 @@ extension Exposition {
 }
 
 extension ReplicaBackend {
-    /// The timeout for reading from etcd, after which the cluster's metrics are omitted.
-    private static let logMilliseconds: Int64 = 1000
-
-    fileprivate func add(to exposition: inout Exposition) async {
+    fileprivate func add(to exposition: inout Exposition, _ progress: ClusterProgress?, takesWrites: Bool) {
         exposition.add("holdfast_replica_applied_index", "The index of the last applied log entry.", appliedIndex)
         exposition.add(
             "holdfast_replica_stopped",
@@ -121,9 +147,7 @@ extension ReplicaBackend {
             "1 while the leader cannot trim the log, which therefore grows.",
             replica.trimFailure == nil ? 0 : 1
         )
-        let progress = await progress(within: Self.logMilliseconds)
-        let takesWrites = progress == nil ? false : await writeFailure() == nil
-        exposition.add("holdfast_log_reachable", "1 while etcd accepts writes from this replica.", takesWrites ? 1 : 0)
+        exposition.add(logTakesWrites: takesWrites)
         progress?.add(to: &exposition)
     }
 }

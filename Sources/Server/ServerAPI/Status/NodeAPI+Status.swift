@@ -9,11 +9,20 @@ extension NodeAPI {
     private static let (logMilliseconds, leaderMilliseconds): (Int64, Int64) = (2000, 2000)
 
     func status() async throws -> JSON {
-        let (replicated, server) = (backend.replicated, server())
-        let progress = await replicated?.progress(within: Self.logMilliseconds)
+        let progress = await backend.replicated?.progress(within: Self.logMilliseconds)
         let view = try await backend.view(.local)
-        let regions = try await regions(view, await sends(progress, view.queues))
-        let failure = progress == nil ? nil : await replicated?.writeFailure()
+        let failure = progress == nil ? nil : await backend.replicated?.writeFailure()
+        return try await status(view, progress, writeFailure: failure, asksLeader: true)
+    }
+
+    /// Builds the status; without `asksLeader`, only the node that delivers knows the results of the deliveries.
+    func status(_ view: ReplicaView, _ progress: ClusterProgress?, writeFailure failure: String?, asksLeader: Bool)
+        async throws -> JSON
+    {
+        let (replicated, server) = (backend.replicated, server())
+        let regions = try await regions(view, await sends(asksLeader ? progress : nil, view.queues))
+        let totalUse = try await backend.target?.store.totalLimits().pressure(on: view.queues)
+        let refusal = await backend.refusal().map { ["code": "\($0.code)", "message": $0.message] as JSONFields }
         let log = replicated.map(\.cluster.place).map {
             ["endpoints": $0.endpoints, "prefix": $0.prefix, "writeFailure": failure.json] as JSONFields
         }
@@ -36,6 +45,7 @@ extension NodeAPI {
             "needsCredentials": server.needsCredentials, "exposure": server.exposure,
             "credentialsProblem": server.credentialsProblem,
             "configurationProblem": server.configurationProblem, "certificates": certificates, "disk": disk,
+            "totalLimitUse": totalUse, "refusal": refusal,
         ]
         return members.json
     }

@@ -3,16 +3,23 @@ package import TextFormats
 
 /// A problem, and what the operator should do next.
 package struct Problem {
+    var kind: ProblemKind
     var text: String
     var next: String
     /// Whether `next` is a shell command that can be run unchanged, rather than advice in prose.
     var isCommand: Bool
 
-    init(text: String, next: String) { (self.text, self.next, isCommand) = (text, next, true) }
+    init(_ kind: ProblemKind, text: String, next: String) {
+        (self.kind, self.text, self.next, isCommand) = (kind, text, next, true)
+    }
 
-    init(text: String, advice: String) { (self.text, next, isCommand) = (text, advice, false) }
+    init(_ kind: ProblemKind, text: String, advice: String) {
+        (self.kind, self.text, next, isCommand) = (kind, text, advice, false)
+    }
 
-    package var json: JSON { (["problem": text, "next": next, "isCommand": isCommand] as JSONFields).json }
+    package var json: JSON {
+        (["problem": text, "next": next, "isCommand": isCommand, "kind": kind.rawValue] as JSONFields).json
+    }
 }
 
 extension ClusterStatus {
@@ -36,6 +43,7 @@ extension ClusterStatus {
         guard lastIndex != nil else {
             return [
                 Problem(
+                    .logUnreachable,
                     text:
                         """
                         etcd is not responding to \(member). Changes are rejected, no queue is delivered, and \
@@ -49,6 +57,7 @@ extension ClusterStatus {
         if leader == nil {
             problems.append(
                 Problem(
+                    .noLeader,
                     text: """
                         There is no leader, so no queue is delivered. If any replica is working, it becomes the \
                         leader within 10 s.
@@ -61,11 +70,22 @@ extension ClusterStatus {
         // With write-ahead replication, the reset of the log finds the primary without an operator.
         if awaitsPrimary == true, regions.allSatisfy({ $0.database == nil }) {
             let command = "curl -d '' \(quoted(address + "/clear-resync?region=REGION"))"
-            problems.append(Problem(text: FailoverMachine.namingAdvice, advice: command))
+            problems.append(Problem(.awaitsPrimary, text: FailoverMachine.namingAdvice, advice: command))
+        }
+        if let use = totalLimitUse, use >= ProblemKind.limitUseMax {
+            let text = "A queue is at \(Int(min(use, 10) * 100)) % of what the total limit leaves it."
+            problems.append(
+                Problem(
+                    .totalLimit,
+                    text: text + " Beyond that, writes are refused or dropped.",
+                    next: "holdfast region limits \(quoted(address))"
+                )
+            )
         }
         if epoch == nil {
             problems.append(
                 Problem(
+                    .noDeployment,
                     text: "There is no deployment yet.",
                     next: #"curl -d '{"local":"us","regions":["us","eu"]}' \#(quoted(address + "/configure"))"#
                 )
@@ -76,9 +96,21 @@ extension ClusterStatus {
 
     private var nodeProblems: [Problem] {
         var problems: [Problem] = []
+        if let refusal {
+            let isFull = refusal.code == "full"
+            problems.append(
+                Problem(
+                    isFull ? .diskFull : .storeUnusable,
+                    text: "The store of \(member) rejects appends. \(refusal.message)",
+                    advice: isFull
+                        ? "free up space, or enlarge the disk" : "check the directory and the disk of \(member)"
+                )
+            )
+        }
         if let exposure {
             problems.append(
                 Problem(
+                    .exposed,
                     text: "Other machines reach the HTTP API of \(member). \(exposure)",
                     advice: """
                         restart \(nodes) with --http-certificate, --http-key and --http-tokens; see \
@@ -89,15 +121,26 @@ extension ClusterStatus {
         }
         if isLocal, let problem = disk?.problem(of: member) { problems.append(problem) }
         let reload = "the file on \(member); it is reloaded without a restart"
-        for problem in [credentialsProblem, configurationProblem].compactMap(\.self) {
+        let files: [(ProblemKind, String?)] = [
+            (.credentials, credentialsProblem), (.configuration, configurationProblem),
+        ]
+        for case (let kind, let problem?) in files {
             problems.append(
-                Problem(text: "\(isLocal ? "Node" : "Replica") \(member): \(problem)", advice: "correct \(reload)")
+                Problem(
+                    kind,
+                    text: "\(isLocal ? "Node" : "Replica") \(member): \(problem)",
+                    advice: "correct \(reload)"
+                )
             )
         }
         for certificate in certificates ?? [] where certificate.validMs < Self.renewalMilliseconds {
             let when = certificate.validMs > 0 ? "expires in \(duration(certificate.validMs))" : "has expired"
             problems.append(
-                Problem(text: "The certificate '\(certificate.path)' of \(member) \(when).", advice: "renew \(reload)")
+                Problem(
+                    .certificate,
+                    text: "The certificate '\(certificate.path)' of \(member) \(when).",
+                    advice: "renew \(reload)"
+                )
             )
         }
         return problems
@@ -113,10 +156,11 @@ extension ClusterStatus {
         let text =
             "etcd is rejecting writes, so all changes fail, no queue shrinks, and no failover is possible. \(failure)"
         guard failure.contains("NOSPACE") else {
-            return Problem(text: text, next: "\(etcdctl) endpoint status -w table")
+            return Problem(.logRejectsWrites, text: text, next: "\(etcdctl) endpoint status -w table")
         }
         let revision = #"get \#(prefix)head -w json | grep -o '"revision":[0-9]*' | grep -o '[0-9]*'"#
         return Problem(
+            .logRejectsWrites,
             text: text,
             next: "\(etcdctl) compact $(\(etcdctl) \(revision)); \(etcdctl) defrag; \(etcdctl) alarm disarm"
         )
@@ -125,6 +169,7 @@ extension ClusterStatus {
     private func problem(_ replica: Replica, _ address: String) -> Problem? {
         if replica.silentMs > Self.silentMilliseconds {
             return Problem(
+                .replicaSilent,
                 text:
                     "Replica \(replica.member) has not reported for \(duration(replica.silentMs)). The log grows "
                     + "until it is back or removed.",
@@ -134,6 +179,7 @@ extension ClusterStatus {
         if let problem = replica.disk?.problem(of: "replica \(replica.member)") { return problem }
         guard replica.missingSnapshot != nil else { return nil }
         return Problem(
+            .needsSnapshot,
             text:
                 "Replica \(replica.member) is waiting for a snapshot. The leader will publish one. To publish one now:",
             next: "curl -d '' \(quoted(address + "/snapshot"))"
@@ -165,11 +211,13 @@ extension ClusterStatus {
             let silence = "The acting primary \(region.region) is \(region.state): no heartbeats arrive"
             guard configuration?.automaticFailover != true else {
                 return Problem(
+                    .silent,
                     text: "\(silence), and no other region can be promoted.",
                     advice: "repair a region, then send a heartbeat for it: POST /heartbeat?region=NAME"
                 )
             }
             return Problem(
+                .silent,
                 text: """
                     \(silence), and automatic failover is off. If it is running, make it send POST \
                     /heartbeat\(query). If it is down, fail over to another region:
@@ -178,6 +226,7 @@ extension ClusterStatus {
             )
         }
         return Problem(
+            .silent,
             text:
                 """
                 \(region.region) is \(region.state): it sends no heartbeats and does not respond to deliveries, so \
@@ -199,6 +248,7 @@ extension ClusterStatus {
             ? "\(region.entries) writes are still queued for it, the oldest for \(duration(region.oldestMs))"
             : "it has received everything"
         return Problem(
+            .awaitsReadmission,
             text:
                 """
                 \(region.region) is responding again after a failover, and \(received). It cannot be promoted \
@@ -211,6 +261,7 @@ extension ClusterStatus {
     private func paused(_ region: Region, _ address: String) -> Problem {
         let reason = region.pauseReason.isEmpty ? "no reason was given" : region.pauseReason
         return Problem(
+            .paused,
             text: "The replay to \(region.region) is paused, and \(region.entries) writes wait: \(reason)",
             next: "curl -d '' \(quoted(address + "/resume?region=\(region.region)"))"
         )
@@ -218,6 +269,7 @@ extension ClusterStatus {
 
     private func unaddressed(_ region: Region, _ address: String) -> Problem {
         Problem(
+            .noAddress,
             text:
                 """
                 \(region.entries) writes for \(region.region) wait, because the \(isLocal ? "node" : "leader") has \
@@ -230,6 +282,7 @@ extension ClusterStatus {
     private func limit(_ region: Region, _ address: String) -> Problem {
         let percent = Int(min(region.limitUse ?? 0, 10) * 100)
         return Problem(
+            .nearLimit,
             text:
                 """
                 The queue of \(region.region) is at \(percent) % of its limit. Beyond that, writes are refused or \
@@ -244,6 +297,7 @@ extension ClusterStatus {
         guard let failure = region.delivery?.failure else { return nil }
         guard failure.reason == "refused" else {
             return Problem(
+                .sendsFail,
                 text:
                     """
                     Delivery to \(region.region) is failing, with \(region.entries) writes queued: \
@@ -256,6 +310,7 @@ extension ClusterStatus {
         let identity = failure.first == failure.last ? " (\(write.compactMap(\.self).joined(separator: "/")))" : ""
         guard region.database == nil else {
             return Problem(
+                .sendsFail,
                 text:
                     """
                     \(region.region) cannot apply \(positionsText(failure)), with \(region.entries) writes queued: \
@@ -266,6 +321,7 @@ extension ClusterStatus {
         }
         let settings = #"'{"attemptsMax":5,"exhausted":"park"}'"#
         return Problem(
+            .sendsFail,
             text:
                 """
                 \(region.region) refuses \(positionsText(failure))\(identity), with \(region.entries) writes \
@@ -277,6 +333,7 @@ extension ClusterStatus {
 
     private func dead(_ region: Region, _ address: String) -> Problem {
         Problem(
+            .deadLetters,
             text: region.dead == 1
                 ? "\(region.region) has 1 dead letter. It is not sent until you retry it."
                 : "\(region.region) has \(region.dead) dead letters. They are not sent until you retry them.",
@@ -291,6 +348,7 @@ extension ClusterStatus {
                 ? "The write-ahead log is being reset, and nobody can write until \(region.region) has responded."
                 : "\(region.region) needs a resync, and cannot become the primary."
             return Problem(
+                .database,
                 text: "\(effect) Its database \(finding).",
                 next: "holdfast replication status \(quoted(address))"
             )
@@ -300,6 +358,7 @@ extension ClusterStatus {
 
     private func resync(_ region: Region, _ address: String) -> Problem {
         Problem(
+            .needsResync,
             text:
                 "Writes for \(region.region) are missing, so replay alone cannot bring it up to date. Copy the data "
                 + "by other means, then:",
@@ -326,6 +385,7 @@ extension ClusterStatus.Disk {
             return nil
         }
         return Problem(
+            .diskLow,
             text: "The disk of \(node) has \(size(freeBytes)) of \(size(totalBytes)) free. \(effect)",
             advice: "free up space on that disk, enlarge it, or let the regions catch up so that their queues shrink"
         )

@@ -1,4 +1,5 @@
 import ArgumentParser
+import Holdfast
 import TextFormats
 
 /// Rejects an unknown subcommand, and suggests the one that the user probably meant.

@@ -7,27 +7,6 @@ import TextFormats
 // paths the user typed.
 
 extension HoldfastError {
-    /// The process's exit code for this error; this is the only place that maps error codes to exit codes.
-    var status: ExitStatus {
-        switch code {
-        case .unknownRegion, .invalidConfiguration: .usage
-        case .damaged, .incomplete: .damaged
-        case .poisoned where cause == .damaged: .damaged
-        // These errors mean that the input is invalid, so they share the exit code of a malformed line.
-        case .tooLarge, .identityConflict: .damaged
-        case .notFound: .notFound
-        case .alreadyExists: .alreadyExists
-        case .ioFailed, .poisoned, .outcomeUnknown: .ioFailed
-        case .inUse, .alreadyOpen, .replayerActive, .overloaded, .logUnavailable, .closed: .inUse
-        case .notPermitted: .notPermitted
-        case .formatTooNew, .unknownCommand: .formatTooNew
-        // The store is undamaged and refused the call: noSecondaryAvailable, illegalTransition, replayPending,
-        // needsResync, staleEpoch, full, identityBelowFloor, positionOutOfRange, networkFileSystem, backup,
-        // replicatedStore, and future codes.
-        default: .other
-        }
-    }
-
     /// A shell command that helps to diagnose or fix this error; nil if there is none.
     var next: String? {
         guard let path else { return nil }

@@ -3,20 +3,7 @@ import Holdfast
 import Platform
 import TextFormats
 
-/// The tool's exit codes; the numbers are from `sysexits.h`.
-enum ExitStatus: Int32, Sendable {
-    /// The store is undamaged and refused the call, or another error happened.
-    case other = 1
-    case usage = 64
-    /// The store is damaged, or the input is malformed.
-    case damaged = 65
-    case notFound = 66
-    case alreadyExists = 73
-    case ioFailed = 74
-    case inUse = 75
-    case notPermitted = 77
-    case formatTooNew = 78
-
+extension ExitStatus {
     var exitCode: ExitCode { ExitCode(rawValue) }
 }
 

@@ -1,5 +1,6 @@
 import ArgumentParser
 import FoundationEssentials
+import Holdfast
 import Platform
 import TextFormats
 

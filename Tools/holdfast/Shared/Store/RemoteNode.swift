@@ -43,7 +43,6 @@ struct RemoteNode: ServiceConnection {
         do throws(HoldfastError) { _ = try Self(url) } catch { throw ValidationError(error.message) }
     }
 
-    /// Reads the credentials from the environment, so that they appear neither in `ps` nor in a suggested command.
     init(_ url: String) throws(HoldfastError) {
         func invalid(_ reason: String) -> HoldfastError {
             HoldfastError(code: .invalidConfiguration, message: "The node's URL cannot be used: \(reason).")
@@ -53,15 +52,7 @@ struct RemoteNode: ServiceConnection {
         guard address.url.user() == nil, address.url.query() == nil, address.url.fragment() == nil else {
             throw invalid("it has a user, a query or a fragment. Put a token into HOLDFAST_TOKEN")
         }
-        let environment = ProcessInfo.processInfo.environment.mapValues(\.trimmingWhitespace).filter {
-            !$0.value.isEmpty
-        }
-        let tls = HTTPClientTLS(
-            authorityPath: environment["HOLDFAST_AUTHORITY"],
-            certificatePath: environment["HOLDFAST_CERTIFICATE"],
-            privateKeyPath: environment["HOLDFAST_KEY"]
-        )
-        (self.url, client) = (url, NodeClient(address, token: environment["HOLDFAST_TOKEN"], tls))
+        (self.url, client) = (url, NodeClient(address, token: NodeCredentials.token, NodeCredentials.tls))
     }
 
     /// Always true: the node may be a replica, and a read barrier is cheap on a node with a local store.
@@ -74,6 +65,8 @@ struct RemoteNode: ServiceConnection {
     func openReader() throws(HoldfastError) -> StoreReader {
         try StoreReader.open(remote: url) { (request) throws(HoldfastError) in try client.read(request).excerpt }
     }
+
+    func problems() throws(HoldfastError) -> [JSONFields] { try client.problems() }
 
     func downloadBackup(to path: String) throws(HoldfastError) { try client.downloadBackup(to: path) }
 

@@ -1,7 +1,7 @@
 #if Server
 import ArgumentParser
 import HTTPTransport
-import RegionFailover
+import Holdfast
 import ServerAPI
 import TextFormats
 
@@ -42,8 +42,21 @@ struct RegionOptions: ParsableArguments {
     )
     var keys: [String] = []
 
+    /// The settings of these options, with the deployment of the comma-separated `regions` if they are given.
+    func settings(declaring regions: String?) throws -> Settings {
+        var settings = Settings(receivers: try receivers())
+        guard let names = regions?.split(separator: ",").map(\.trimmingWhitespace) else { return settings }
+        do throws(Settings.Mistake) {
+            let fields: JSONFields = ["local": names.first ?? "", "regions": names]
+            settings.deployment = try Settings.deployment(fields.json)
+        } catch {
+            throw ValidationError("--deployment is invalid: \(printable(error.text))")
+        }
+        return settings
+    }
+
     /// The receiver of each region; throws if an option or a file is invalid.
-    func receivers() throws -> [RegionID: Receiver] {
+    private func receivers() throws -> [RegionID: Receiver] {
         var receivers: [RegionID: Receiver] = [:]
         for (region, url) in try Self.byRegion(urls, "--region", "eu=http://127.0.0.1:9001/writes") {
             do throws(HTTPAddress.Fault) {

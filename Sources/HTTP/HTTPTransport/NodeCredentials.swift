@@ -1,0 +1,22 @@
+private import Platform
+private import TextFormats
+
+/// The credentials with which `holdfast` and `holdfast-node status` call a node.
+///
+/// They come from the environment, so that they appear neither in `ps` nor in a suggested command.
+package enum NodeCredentials {
+    package static var token: String? { variable("HOLDFAST_TOKEN") }
+
+    package static var tls: HTTPClientTLS {
+        HTTPClientTLS(
+            authorityPath: variable("HOLDFAST_AUTHORITY"),
+            certificatePath: variable("HOLDFAST_CERTIFICATE"),
+            privateKeyPath: variable("HOLDFAST_KEY")
+        )
+    }
+
+    private static func variable(_ name: String) -> String? {
+        guard let value = System.variable(name)?.trimmingWhitespace, !value.isEmpty else { return nil }
+        return value
+    }
+}

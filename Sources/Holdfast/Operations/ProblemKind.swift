@@ -1,0 +1,17 @@
+/// The kinds of problems that a node's status can show.
+///
+/// Every problem has a kind. The metric `holdfast_problems` and `holdfast doctor URL` are derived from the status's
+/// list, so a new problem reaches both without further code.
+package enum ProblemKind: String, CaseIterable, Sendable {
+    // The replicas and their log.
+    case logUnreachable, logRejectsWrites, noLeader, replicaSilent, needsSnapshot
+    // The deployment.
+    case noDeployment, awaitsPrimary, totalLimit
+    // The node.
+    case starting, storeUnusable, diskFull, diskLow, exposed, credentials, configuration, certificate
+    // A region.
+    case silent, awaitsReadmission, paused, noAddress, sendsFail, nearLimit, deadLetters, needsResync, database
+
+    /// The fraction of a limit from which its use is a problem.
+    package static let limitUseMax = 0.8
+}

@@ -1,0 +1,162 @@
+"""The configuration file: its mistakes, its secrets, and the deployment that it declares."""
+
+import os
+import pathlib
+import random
+import re
+import shutil
+import signal
+import tomllib
+
+from harness import DEPLOYMENT, ROOT, SEED, ProgramTest, free_port, node_command, probe, tool, until, writes
+
+# The nodes that get this file have no deployment, so they never call its URL.
+GOOD = '# Receivers\n[regions.eu]\nurl = "http://127.0.0.1:1/"\n'
+DECLARED = '[deployment]\nlocal = "us"\nregions = [\n  "us",\n  "eu",\n]\nsuspectAfterMs = 3_600_000\n'
+# The last line of each text has the mistake.
+MISTAKES = {
+    "[${REGION}]": "placeholder",
+    "[{{ table }}]": "placeholder",
+    "[[[regions.ap]]]": "table header",
+    "[.regions.ap]": "table header",
+    "[“regions”.ap]": "typographic",
+    "[regions.eu]": "twice",
+    "<<<<<<< HEAD": "merge conflict",
+    'key = "secret': "quotation mark is missing",
+    "key = secret": "in quotes",
+    "key: secret": "key =",
+    'key = "C:\\secret"': "backslash",
+    'key\u00a0= "secret"': "no-break space",
+    "\0": "NUL",
+    'headers = { A = "secret", }': "final comma",
+    'headers = { A = "secret ${HOLDFAST_UNSET}" }': "HOLDFAST_UNSET",
+    'headers = { A = "${HOME:-secret}" }': "default",
+    '[regions.eu.headers]\nA = """\nsecret"""\nB = 7': "header must",
+    'headers_file = "secret"': "'headers-file'",
+    'authority = "missing.pem"': "cannot be read",
+    "[region.ap]": "[regions.NAME]",
+    "[regions.ap]": "no 'url'",
+    '[regions.ap]\nurl = "ftp://user:secret@127.0.0.1/"': "'url' cannot be used",
+    DECLARED + 'automaticFailover = "yes"': "true or false",
+    DECLARED + "entriesMax = 1.5": "fraction",
+    DECLARED + 'tiers = [["ap"]]': "'ap'",
+}
+
+
+class FileTest(ProgramTest):
+    def file(self, text: str) -> pathlib.Path:
+        (self.directory / "next").write_text(text)
+        return (self.directory / "next").replace(self.directory / "regions.toml")
+
+
+class ConfigurationTest(FileTest):
+    def test_each_mistake_has_its_line_and_cause_and_shows_no_secret(self) -> None:
+        for text, cause in MISTAKES.items():
+            with self.subTest(text):
+                outcome = node_command("check-config", self.file(GOOD + text + "\n\n# The end\n"))
+                self.assertEqual(outcome.returncode, 64, outcome.stderr)
+                self.assertIn(f"in line {len((GOOD + text).splitlines())}:", outcome.stderr)
+                self.assertIn(cause, outcome.stderr)
+                self.assertNotIn("secret", outcome.stderr)
+
+    def test_valid_files_pass_however_they_were_saved(self) -> None:
+        self.assertEqual(node_command("check-config", ROOT / "Packaging/regions.toml").returncode, 0)
+        path = self.file("")
+        for encoding in "utf-8-sig", "utf-16":
+            path.write_text("regions.'eu'.url = 'http://127.0.0.1:1/'\n" + DECLARED, encoding, newline="\r\n")
+            self.assertRegex(node_command("check-config", path).stdout, "URL: eu.\n.* of eu, us, with the primary us")
+
+    def test_random_edits_end_with_a_verdict(self) -> None:
+        dice = random.Random(SEED + 71)
+        pieces = [*"[]{}\"'=.,#\\\n\t $0-+:é“\x7f\u2028", '"""', "[[", "${A}", "1979-05-27T", "0x", "\\u0000", "", ""]
+        for _ in range(int(os.environ.get("HOLDFAST_FUZZ_FILES", "30"))):
+            text = GOOD + 'headers = { A = "b" }\n' + DECLARED
+            for _ in range(dice.randint(1, 3)):
+                start = dice.randrange(len(text))
+                piece = dice.choice([*pieces, "a."]) * dice.choice([1] * 9 + [20_000])
+                text = text[:start] + piece + text[start + dice.randrange(3) :]
+            outcome = node_command("check-config", self.file(text))
+            with self.subTest(text[:400], seed=SEED):
+                if outcome.returncode == 0:
+                    tomllib.loads(text)
+                else:
+                    self.assertEqual(outcome.returncode, 64, outcome.stderr)
+                    self.assertRegex(outcome.stderr, r"is invalid in line \d+: ")
+
+    def test_a_running_node_survives_what_aborts_the_parser_and_parses_each_text_once(self) -> None:
+        node = self.local("--config", self.file(GOOD))
+        self.file(GOOD + "[${REGION}]\n")
+        until(lambda: "line 4" in node.problems())
+        self.file(GOOD)
+        until(lambda: "Reloaded" in node.log)
+
+        def page_faults_of_children() -> int:
+            return int(pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().split()[10])
+
+        before = page_faults_of_children()
+        for count, number in enumerate([signal.SIGHUP, signal.SIGUSR1], 2):
+            node.process.send_signal(number)
+            until(lambda count=count: node.log.count("Reloaded") == count)
+        self.assertEqual((before > 0, page_faults_of_children()), (True, before))
+        self.file("[${REGION}]\n")
+        self.assertEqual(node.stop(signal.SIGTERM), 0)
+        node.launch()
+        self.assertEqual(node.process.wait(60), 64)
+
+    def test_secrets_come_from_the_environment(self) -> None:
+        receiver = self.receiver()
+        path = self.file('[regions.eu]\nurl = "${URL}"\nheaders.Authorization = "${TOKEN} $${TOKEN} $TOKEN"\n')
+        node = self.local("--config", path, wrapper=["env", f"URL={receiver.url}", 'TOKEN=a"\\${URL}\n'])
+        node.post("/configure", DEPLOYMENT)
+        node.post("/append?region=eu", writes([1]))
+        until(lambda: receiver.received)
+        self.assertEqual(receiver.received[0], ("k1", 'a"\\${URL} ${TOKEN} $TOKEN'))
+
+
+class DeclaredDeploymentTest(FileTest):
+    def test_it_is_only_a_starting_point(self) -> None:
+        for start in self.local, self.replica:
+            node = start("--config", self.file(DECLARED + "entriesMax = 2\n"))
+            until(lambda node=node: probe(node.port, "/ready") == 200)
+            node.post("/append?region=eu", writes([1, 2]))
+            before = node.get("/configuration").json
+            node.stop(signal.SIGTERM)
+            self.file(DECLARED.replace("eu", "ap"))
+            node.start()
+            self.assertEqual(node.ask("POST", "/append?region=eu", writes([3])).status, 507)
+            self.assertEqual(node.get("/configuration").json, before)
+
+    def test_of_replicas_that_declare_at_once_only_one_succeeds(self) -> None:
+        path = self.file("")
+        nodes = [self.replica("--config", path, name=name, wrapper=["env", f"OWN={name}"]) for name in ["r1", "r2"]]
+        for node in nodes:
+            node.stop(signal.SIGTERM)
+        self.file(DECLARED.replace("eu", "${OWN}"))
+        for node in nodes:
+            node.launch()
+        until(lambda: all(probe(node.port, "/ready") == 200 for node in nodes))
+        until(lambda: any("Created the declared" in node.log for node in nodes))
+        winners = [node.directory.name for node in nodes if "Created the declared" in node.log]
+        self.assertCountEqual(nodes[0].get("/configuration").json["regions"], ["us", *winners])
+
+    def test_it_never_replaces_a_missing_store(self) -> None:
+        store = self.directory / "store"
+        tool("init", store, "--local", "us", "--regions", "us,eu")
+        for name, code in ("data.mdb", 66), ("LOCK", 73):
+            (store / name).unlink()
+            outcome = node_command(store, "--listen", f"127.0.0.1:{free_port()}", "--deployment", "us,eu")
+            self.assertEqual((outcome.returncode, (store / "data.mdb").exists()), (code, False), outcome.stderr)
+
+    def test_it_never_replaces_a_missing_log(self) -> None:
+        node = self.replica("--deployment", "us,eu")
+        until(lambda: probe(node.port, "/ready") == 200)
+        node.post("/append?region=eu", writes([1]))
+        node.stop(signal.SIGTERM)
+        with self.etcd_outage():
+            shutil.rmtree(self.directory / "etcd")
+            node.launch()
+            until(lambda: probe(node.port, "/state?consistency=local") == 200)
+        self.assertEqual((node.process.wait(60), "logWentBack" in node.log), (1, True))
+        self.assertEqual(re.findall(r'"key":"(\w+)"', tool("records", node.directory).stdout), ["k1"])
+        status = self.replica(name="r2").get("/status").json
+        self.assertEqual((status["epoch"], [row["member"] for row in status["replicas"]]), (None, ["r2"]))

@@ -1,0 +1,139 @@
+"""Every kind of problem that the status can show also reaches a metric and 'holdfast doctor'."""
+
+import json
+import os
+import pathlib
+import re
+import shutil
+import signal
+from unittest import mock
+
+from harness import DEPLOYMENT, ROOT, Node, make_certificate, probe, tool, until, writes
+from test_replica_disks import append, fill
+from test_restore import RestoringTest
+
+# The problems that doctor finds in the stored state, and describes in its own words.
+OWN_WORDS = {
+    "awaitsPrimary": "newest data",
+    "awaitsReadmission": "readmitted",
+    "database": "database",
+    "deadLetters": "dead letter",
+    "nearLimit": "of at most",
+    "needsResync": "are missing",
+    "paused": "is paused",
+    "silent": "and failed",
+}
+
+
+def counted(node: Node) -> dict[str, float]:
+    return {name.split('"')[1]: value for name, value in node.metrics().items() if name.startswith("holdfast_problems")}
+
+
+def shown(node: Node) -> set[str]:
+    return {row["kind"] for row in node.get("/overview").json["problems"]}
+
+
+class ProblemTest(RestoringTest):
+    def reported(self, node: Node, kinds: str, exit_code: int = 0) -> None:
+        until(lambda: set(kinds.split()) <= shown(node))
+        metrics, doctor = counted(node), tool("doctor", node.url, "--format", "jsonl", HOLDFAST_TOKEN=node.token)
+        rows = [row for row in map(json.loads, doctor.stdout.splitlines()) if row["verdict"] != "ok"]
+        for kind in kinds.split():
+            self.assertGreater(metrics[kind], 0, kind)
+            found = [row for row in rows if row["check"] == kind or OWN_WORDS.get(kind, "\0") in row["message"]]
+            self.assertTrue(found, f"{kind}: {doctor}")
+        self.assertEqual(doctor.returncode, exit_code, doctor)
+
+    def test_every_kind_has_a_test_here_and_a_row_in_the_runbook(self) -> None:
+        node = self.local()
+        node.post("/configure", DEPLOYMENT)
+        tested = " ".join(re.findall(r'self\.reported\(\w+, "([\w ]+)"', pathlib.Path(__file__).read_text())).split()
+        # A node that is starting has no status yet; the test of an outage checks it.
+        self.assertEqual(counted(node), dict.fromkeys([*tested, "starting"], 0))
+        runbook = (ROOT / "Documentation/Runbook.md").read_text()
+        self.assertEqual([kind for kind in tested if f"`{kind}`" not in runbook], [])
+
+    def test_regions(self) -> None:
+        receiver = self.receiver()
+        receiver.status = 503
+        node = self.local("--region", f"eu={receiver.url}")
+        self.reported(node, "noDeployment", 1)
+        node.post("/configure", DEPLOYMENT)
+        node.post("/fail?region=us")
+        self.reported(node, "silent")
+        node.post("/heartbeat?region=us")
+        node.post("/limits?region=ap", {"entries": 5, "overflow": "dropOldest"})
+        for number in range(1, 7):
+            node.post("/append?region=eu&region=ap", writes([number]))
+        node.park("ap", 1)
+        node.post("/pause?region=us")
+        self.reported(node, "awaitsReadmission paused noAddress sendsFail nearLimit deadLetters needsResync")
+
+    def test_a_total_limit_that_rejects_appends_while_it_is_two_thirds_full(self) -> None:
+        node = self.local("--deployment", "us,eu,ap")
+        node.post("/limits", {"entries": 30})
+        node.post("/pause?region=eu")
+        node.post("/append?region=eu", writes(range(1, 21)))
+        self.assertEqual(node.ask("POST", "/append?region=eu", writes([21])).status, 507)
+        self.reported(node, "totalLimit")
+        self.assertEqual(node.metrics()["holdfast_total_limit_ratio"], 1)
+        self.assertIn("totalLimit", tool("doctor", node.directory).stdout)
+
+    def test_files(self) -> None:
+        config, tokens = pathlib.Path("regions.toml"), pathlib.Path("tokens")
+        pem = make_certificate(self.directory / "client.pem")
+        config.write_text(f'[regions.eu]\nurl = "{self.receiver().url}"\ncertificate = "{pem}"\n')
+        tokens.write_text(f"read {(token := os.urandom(16).hex())}\n")
+        on_all_addresses = ["bash", "-c", 'exec "${@/#127.0.0.1:/0.0.0.0:}"', "-"]
+        node = self.local("--config", config, "--http-tokens", tokens, "--deployment=us,eu", wrapper=on_all_addresses)
+        node.token = token
+        for file in config, tokens:
+            file.write_text("[")
+        self.reported(node, "configuration credentials certificate exposed")
+        shutil.rmtree(node.directory)
+        self.reported(node, "storeUnusable", 74)
+
+    def test_a_full_disk_fails_readiness_until_there_is_space(self) -> None:
+        node = self.local("--deployment", "us,eu", wrapper=self.small_disk("local"))
+        node.post("/pause?region=eu")
+        filler = fill(node)
+        until(lambda: all(append(node, "k", 30_000).status == 507 for _ in range(3)))
+        self.reported(node, "diskLow diskFull", 1)
+        self.assertEqual((probe(node.port, "/live"), node.ask("GET", "/ready").json["reason"]), (200, "full"))
+        filler.unlink()
+        self.assertEqual(probe(node.port, "/ready"), 200)
+
+    def test_restored_deployments(self) -> None:
+        self.unpack("wal")
+        tool("init", "s", "--local", "us", "--regions", "us,eu")
+        for name in "s", "wal":
+            self.succeeds(tool("restore", name, "--to", f"{name}-2", "--epoch", 9, "--yes"))
+        plain, logged = self.local(name="s-2"), self.local(name="wal-2")
+        self.reported(plain, "awaitsPrimary", 1)
+        self.reported(logged, "database", 1)
+
+    def test_a_replica_without_a_source_for_its_state(self) -> None:
+        tool("init", "s", "--local", "us", "--regions", "us,eu")
+        self.succeeds(self.restore("s", "--to", "r1"))
+        node = self.replica("--deployment", "us,ap", name="r2")
+        self.reported(node, "needsSnapshot noLeader", 1)
+        self.replica()
+        until(lambda: probe(node.port, "/ready") == 200)
+        self.assertCountEqual(node.get("/configuration").json["regions"], ["us", "eu"])
+
+    def test_a_dead_replica_a_full_etcd_and_an_outage(self) -> None:
+        with mock.patch.dict(os.environ, ETCD_QUOTA_BACKEND_BYTES=str(2 << 20)):
+            node, other = self.replica(), self.replica(name="r2")
+        node.post("/configure", DEPLOYMENT)
+        node.post("/pause?region=eu")
+        other.stop(signal.SIGTERM)
+        self.reported(node, "replicaSilent")
+        until(lambda: append(node, "k").status != 200)
+        self.reported(node, "logRejectsWrites", 75)
+        with self.etcd_outage():
+            shutil.rmtree(other.directory)
+            other.launch()
+            self.reported(node, "logUnreachable", 75)
+            until(lambda: probe(other.port, "/live") == 200)
+            self.assertEqual(counted(other)["starting"], 1)
+            self.assertEqual(other.stop(signal.SIGTERM), 0)

@@ -1,0 +1,160 @@
+"""What a supervisor sees of a node: its probes, its log, its metrics and its exit codes."""
+
+import contextlib
+import datetime
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+
+from harness import (
+    DEPLOYMENT,
+    PROGRAMS,
+    ROOT,
+    Node,
+    ProgramTest,
+    free_port,
+    make_certificate,
+    node_command,
+    probe,
+    tool,
+    until,
+    writes,
+)
+from prometheus_client.parser import text_string_to_metric_families
+
+
+def probes(node: Node) -> list[int | None]:
+    return [probe(node.port, path) for path in ["/live", "/ready", "/health"]]
+
+
+class UnattendedTest(ProgramTest):
+    def test_a_log_that_nobody_reads_stops_nothing(self) -> None:
+        pipe, receiver = self.directory / "pipe", self.receiver()
+        os.mkfifo(pipe)
+        reader = self.enterContext(open(os.open(pipe, os.O_RDWR | os.O_NONBLOCK), "wb", buffering=0))
+        while reader.write(bytes(4096)):
+            pass
+        node = self.local("--region", f"eu={receiver.url}", wrapper=["sh", "-c", 'exec "$@" 2>"$0"', pipe])
+        node.post("/configure", DEPLOYMENT)
+        node.post("/append?region=eu", writes([1]))
+        until(lambda: receiver.received)
+        self.assertEqual((probes(node), node.stop(signal.SIGTERM)), ([200] * 3, 0))
+        node.start()
+        reader.close()
+        until(lambda: node.metrics()["holdfast_dropped_log_lines_total"] > 0)
+        self.assertEqual((probes(node), node.stop(signal.SIGTERM)), ([200] * 3, 0))
+
+    def test_a_json_log_has_one_object_per_line_up_to_the_last_error(self) -> None:
+        node = self.local("--log-format", "json", "--deployment", "us,eu", name='a "name"\nof two lines')
+        node.stop(signal.SIGTERM)
+        (node.directory / "data.mdb").unlink()
+        node.launch()
+        node.process.wait(60)
+        lines = [json.loads(line) for line in node.log.splitlines()]
+        self.assertEqual({datetime.datetime.fromisoformat(line["time"]).tzinfo for line in lines}, {datetime.UTC})
+        self.assertEqual((lines[-1]["level"], lines[-1]["holdfast.member"]), ("critical", "local"))
+        self.assertIn('a "name"', lines[-1]["holdfast.error"])
+
+    def test_a_new_volume_counts_as_empty(self) -> None:
+        self.enterContext(contextlib.chdir(self.directory))
+        for name in "local", "new", "backup", "restored", "compacted", "recovered", "loaded":
+            os.makedirs(f"{name}/lost+found")
+        node = self.local()
+        node.post("/configure", DEPLOYMENT)
+        for command in [
+            "init new --local us --regions us,eu",
+            f"backup {node.url} --to backup",
+            "restore backup --to restored --yes",
+            "compact new --to compacted",
+            "recover new --to recovered",
+        ]:
+            outcome = tool(*command.split())
+            self.assertEqual(outcome.returncode, 0, outcome.stderr)
+        self.assertEqual(tool("load", "loaded", stdin=tool("dump", "new").stdout).returncode, 0)
+
+    def test_the_probes_follow_the_files_of_the_store(self) -> None:
+        node = self.local("--deployment", "us,eu")
+        moved = node.directory.rename(self.directory / "moved")
+        self.assertEqual(probes(node), [200, 503, 503])
+        moved.rename(node.directory)
+        self.assertEqual(probes(node), [200, 200, 200])
+        node.post("/append?region=eu", writes([1]))
+        (node.directory / "LOCK").unlink()
+        self.assertEqual(probes(node), [503, 503, 503])
+        shutil.rmtree(node.directory)
+        self.assertEqual(probes(node), [200, 503, 503])
+
+    def test_a_replica_that_starts_without_etcd_answers_and_then_joins(self) -> None:
+        node = self.replica()
+        node.post("/configure", DEPLOYMENT)
+        node.post("/append?region=eu", writes([1]))
+        node.stop(signal.SIGTERM)
+        with self.etcd_outage():
+            node.launch()
+            until(lambda: probe(node.port, "/state?consistency=local") == 200)
+            self.assertEqual((probes(node), node.metrics()["holdfast_log_reachable"]), ([200, 503, 200], 0))
+        until(lambda: probe(node.port, "/ready") == 200)
+        node.post("/append?region=eu", writes([2]))
+        self.assertEqual([line["key"] for line in node.get("/batches?region=eu").lines], ["k1", "k2"])
+
+    def test_only_the_probe_port_needs_no_credentials_and_both_programs_read_the_same(self) -> None:
+        pem, tokens = make_certificate(self.directory / "node.pem"), self.directory / "tokens"
+        tokens.write_text("read 0123456789abcdef\n")
+        api, port = f"127.0.0.1:{free_port()}", free_port()
+        options = [f"--http-{name}={pem}" for name in ["authority", "certificate", "key", "clients"]]
+        options += [f"--http-tokens={tokens}", f"--listen={api}", f"--probe-listen=127.0.0.1:{port}"]
+        command = [PROGRAMS / "holdfast-node", self.directory / "store", "--deployment=us,eu", *options]
+        self.addCleanup(self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL)).kill)
+        until(lambda: probe(port, "/ready") == 200)
+        paths = ["/live", "/health", "/metrics", "/", "/status", "/batches?region=eu"]
+        self.assertEqual([probe(port, path) for path in paths], [200] * 3 + [404] * 3)
+        variables = {}
+        for name, value, code in ("AUTHORITY", pem, 75), ("CERTIFICATE", pem, 77), ("TOKEN", "0123456789abcdef", 0):
+            variables[f"HOLDFAST_{name}"] = str(value)
+            status = node_command("status", "--node", f"https://{api}", **variables)
+            doctor = tool("doctor", f"https://{api}", **variables)
+            self.assertEqual((status.returncode, doctor.returncode), (code, code), status.stderr + doctor.stderr)
+
+    def test_the_exit_code_tells_the_cause(self) -> None:
+        self.enterContext(contextlib.chdir(self.directory))
+        for name in "missing", "damaged", "forbidden":
+            tool("init", name, "--local", "us", "--regions", "us,eu")
+        os.unlink("missing/data.mdb")
+        os.truncate("damaged/data.mdb", 9000)
+        os.chmod("forbidden", 0)
+        # Root obeys permissions only without its capabilities.
+        wrapper = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.getuid() == 0 else []
+        taken = f"127.0.0.1:{self.local().port}"
+        for code, *words in [
+            (66, "missing"),
+            (65, "damaged"),
+            (77, "forbidden"),
+            (77, "forbidden/new"),
+            (73, "damaged/data.mdb"),
+            (75, "new", "--probe-listen", taken),
+            (64, "new", "--deployment", "us,us"),
+        ]:
+            outcome = node_command(*words, "--listen", f"127.0.0.1:{free_port()}", wrapper=wrapper)
+            self.assertEqual(outcome.returncode, code, outcome.stderr)
+            self.assertNotRegex(outcome.stderr, "NSCocoa|descriptor:|Error[(]")
+        self.assertFalse(os.path.exists("new"))
+        self.assertEqual([tool("queues", name).returncode for name in ["missing", "damaged"]], [66, 65])
+
+    def test_a_node_exports_every_metric_of_the_dashboard(self) -> None:
+        used = set(re.findall(r"holdfast_\w+", (ROOT / "Packaging/grafana-dashboard.json").read_text()))
+        for start in self.local, self.replica:
+            node = start("--region", f"eu={self.receiver().url}")
+            node.post("/configure", DEPLOYMENT | {"entriesMax": 20})
+            node.post("/append?region=eu&region=ap", writes(range(1, 21)))
+            self.assertEqual(node.ask("POST", "/append?region=ap", writes([21])).status, 507)
+            until(lambda node=node: node.queue("eu")["acknowledged"] == 20)
+            families = list(text_string_to_metric_families(node.get("/metrics").text))
+            self.assertEqual(len(families), len({family.name for family in families}))
+            self.assertEqual(used - {sample.name for family in families for sample in family.samples}, set())
+            metrics = node.metrics()
+            self.assertGreaterEqual(metrics['holdfast_replay_sent_writes_total{region="eu"}'], 20)
+            self.assertGreater(metrics["holdfast_transaction_seconds_sum"], 0)
+            self.assertEqual(metrics["holdfast_refused_calls_total"], 1)
