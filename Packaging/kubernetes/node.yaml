@@ -1,0 +1,139 @@
+# One holdfast-node with a local store.
+# Documentation/Containers.md explains the settings, and creates the secrets holdfast-tls and holdfast-tokens.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: holdfast
+data:
+  regions.toml: |
+    [deployment]
+    local = "us"
+    regions = ["us", "eu"]
+
+    [regions.eu]
+    url = "https://eu.example/writes"
+    headers = { Authorization = "Bearer ${EU_TOKEN}" }
+---
+# The address for clients, which leads only to pods that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: holdfast
+spec:
+  selector: {app.kubernetes.io/name: holdfast}
+  ports:
+    - {name: api, port: 7001, targetPort: api}
+---
+# Gives each pod a name that also works while it is not ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: holdfast-pods
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: holdfast}
+  ports:
+    - {name: api, port: 7001, targetPort: api}
+    - {name: probes, port: 7002, targetPort: probes}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: holdfast
+spec:
+  # Appends fail while the only pod moves. With 0, draining its machine waits until you delete the pod yourself.
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: holdfast}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: holdfast
+spec:
+  # Never raise this: each pod would have a deployment of its own.
+  replicas: 1
+  serviceName: holdfast-pods
+  selector:
+    matchLabels: {app.kubernetes.io/name: holdfast}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: holdfast}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 15
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: node
+          # Replace this with the name under which you have pushed the image.
+          image: localhost/holdfast
+          imagePullPolicy: IfNotPresent
+          args:
+            - run
+            - /var/lib/holdfast/node
+            - --name=$(POD_NAME)
+            - --listen=0.0.0.0:7001
+            - --advertise=$(POD_NAME).holdfast-pods:7001
+            - --probe-listen=0.0.0.0:7002
+            - --log-format=json
+            - --config=/etc/holdfast/config/regions.toml
+            - --http-authority=/etc/holdfast/tls/ca.crt
+            - --http-certificate=/etc/holdfast/tls/tls.crt
+            - --http-key=/etc/holdfast/tls/tls.key
+            - --http-tokens=/etc/holdfast/tokens/tokens
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: EU_TOKEN
+              valueFrom:
+                secretKeyRef: {name: holdfast-tokens, key: eu-token}
+          ports:
+            - {name: api, containerPort: 7001}
+            - {name: probes, containerPort: 7002}
+          # The probes answer before the store is open, so no startup probe is needed.
+          livenessProbe:
+            httpGet: {path: /live, port: probes}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /ready, port: probes}
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 2
+          resources:
+            requests: {cpu: 250m, memory: 512Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          # Do not use subPath, with which Kubernetes does not update the files.
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/holdfast}
+            - {name: config, mountPath: /etc/holdfast/config, readOnly: true}
+            - {name: tls, mountPath: /etc/holdfast/tls, readOnly: true}
+            - {name: tokens, mountPath: /etc/holdfast/tokens, readOnly: true}
+      volumes:
+        - name: config
+          configMap: {name: holdfast}
+        - name: tls
+          secret: {secretName: holdfast-tls}
+        - name: tokens
+          secret: {secretName: holdfast-tokens}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
