@@ -16,8 +16,7 @@ import tempfile
 import time
 
 HERE = pathlib.Path(__file__).parent
-ROUNDS, APPENDS_PER_ROUND = 10, 128
-TOLERANCE = 1.05
+WARM_UP_APPENDS, COUNTED_APPENDS = 64, 256
 
 
 def start_node(program: str, work: pathlib.Path, cleanup: contextlib.ExitStack) -> int:
@@ -29,6 +28,8 @@ def start_node(program: str, work: pathlib.Path, cleanup: contextlib.ExitStack) 
         port = int(listener.getsockname()[1])
     # The node calls shutdown(2) after a response with 'Connection: close', so such a request ends a round.
     command = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", "--dump-before=shutdown"]
+    # Leave out the thread pool. Small appends do not use it, and its periodic tasks would make a slow run count more.
+    command += ["--toggle-collect=_dispatch_worker_thread", "--collect-atstart=yes"]
     command += ["--callgrind-out-file=counts", "./node", "data", "--listen", f"127.0.0.1:{port}"]
     environment = os.environ | {"LD_PRELOAD": str(work / "counting.so")}
     with open(work / "log", "wb") as log:
@@ -73,13 +74,22 @@ def measure(program: str, clients: int) -> int:
         port, dice = start_node(program, work, cleanup), random.Random(0)
         address = ("127.0.0.1", port)
         connections = [cleanup.enter_context(socket.create_connection(address, timeout=120)) for _ in range(clients)]
-        counts = []
-        for number in range(1, ROUNDS + 1):
-            for _ in range(APPENDS_PER_ROUND // clients):
+        for number, appends in enumerate([WARM_UP_APPENDS, COUNTED_APPENDS], start=1):
+            for _ in range(appends // clients):
                 append_on_each(connections, dice)
-            counts.append(end_round(port, work / f"counts.{number}"))
-    # The minimum excludes the start, and most of the node's periodic work.
-    return min(counts) // APPENDS_PER_ROUND
+            count = end_round(port, work / f"counts.{number}")
+    return count // COUNTED_APPENDS
+
+
+def compare(count: int, path: pathlib.Path) -> None:
+    baseline = int(path.read_text())
+    if count > baseline * 1.05:
+        sys.exit(f"That is {count / baseline - 1:.0%} more than the {baseline:,} in {path}.")
+    if count < baseline * 0.8:
+        sys.exit(
+            f"That is far below the {baseline:,} in {path}. Check that appends have not moved to the thread pool, "
+            "which is not counted, and then store the new count with --accept."
+        )
 
 
 def main() -> None:
@@ -93,8 +103,8 @@ def main() -> None:
     print(f"An append over HTTP takes {count:,} instructions.")
     if options.baseline and options.accept:
         options.baseline.write_text(f"{count}\n")
-    elif options.baseline and count > (baseline := int(options.baseline.read_text())) * TOLERANCE:
-        sys.exit(f"That is {count / baseline - 1:.0%} more than the {baseline:,} in {options.baseline}.")
+    elif options.baseline:
+        compare(count, options.baseline)
 
 
 if __name__ == "__main__":
