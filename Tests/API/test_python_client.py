@@ -91,6 +91,10 @@ class ClientTest(ProgramTest):
             self.assertEqual((type(raised.exception), raised.exception.retryable), (kind, retryable))
         self.assertFalse(self.client.read("eu"))
 
+    def test_a_malformed_url_is_refused_before_the_other_replicas_fail(self) -> None:
+        for url in "", self.node.url.removeprefix("http://"), self.node.url + "x", f"{self.node.url},{self.node.url}":
+            self.assertRaises(ValueError, holdfast.Client, [self.node.url, url])
+
     def test_identities_are_unique_and_without_gaps_across_threads_clients_and_forks(self) -> None:
         clients = [self.client, self.connect(self.node.url)]
         with ThreadPoolExecutor(4) as threads:

@@ -53,7 +53,9 @@ class Transport:
     """Stays with one replica until it fails, and then moves to the next."""
 
     def __init__(self, urls: Sequence[str], token: str | None, tls: ssl.SSLContext, timeout: float) -> None:
-        if not urls or not all(re.fullmatch(r"https?://[^\s/?#@]+(/[^\s?#]*)?", url) for url in urls):
+        if not urls or not all(
+            re.fullmatch(r"https?://([\w.-]+|\[[\w:.%]+\])(:\d{1,5})?(/[^\s?#]*)?", url) for url in urls
+        ):
             raise ValueError("Give one or more URLs such as 'https://r1:7001', without credentials or a query.")
         if not timeout > 0:
             raise ValueError("The timeout must be above 0 seconds.")
