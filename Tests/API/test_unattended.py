@@ -2,6 +2,8 @@
 
 import contextlib
 import datetime
+import http.client
+import itertools
 import json
 import os
 import re
@@ -9,6 +11,7 @@ import shutil
 import signal
 import subprocess
 
+from endurance import usage
 from harness import (
     DEPLOYMENT,
     PROGRAMS,
@@ -57,6 +60,17 @@ class UnattendedTest(ProgramTest):
         self.assertEqual({datetime.datetime.fromisoformat(line["time"]).tzinfo for line in lines}, {datetime.UTC})
         self.assertEqual((lines[-1]["level"], lines[-1]["holdfast.member"]), ("critical", "local"))
         self.assertIn('a "name"', lines[-1]["holdfast.error"])
+
+    def test_requests_leave_no_memory_behind(self) -> None:
+        node, sizes = self.local(), []
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.port, timeout=60)) as client:
+            for _ in range(5):
+                for _ in range(1000):
+                    client.request("GET", "/live")
+                    client.getresponse().read()
+                sizes.append(usage(node)["KiB"])
+        # Caches grow in some rounds, but a leak does in all.
+        self.assertLess(min(after - before for before, after in itertools.pairwise(sizes)), 48, sizes)
 
     def test_a_new_volume_counts_as_empty(self) -> None:
         self.enterContext(contextlib.chdir(self.directory))

@@ -6,19 +6,26 @@ internal import TextFormats
 ///
 /// Opening can take arbitrarily long, because a replica waits for etcd. A restart would not help, so `/live` succeeds.
 package final class StartupGate: Sendable {
-    private typealias Handler = @Sendable (APIRequest) async -> APIResponse
+    /// A box for the API, which is cheaper to take from a lock than the API itself.
+    ///
+    /// A closure must not take its place: each `inout` access to a generic value wraps a closure in more thunks.
+    private final class Opened: Sendable {
+        let api: NodeAPI
+
+        init(_ api: NodeAPI) { self.api = api }
+    }
 
     /// How long a request waits for the API, so that a normal start causes no errors.
     private static let (requestMilliseconds, probeMilliseconds): (Int64, Int64) = (5000, 300)
 
     private let name: String
-    private let handler = Lock<Handler?>(nil)
+    private let opened = Lock<Opened?>(nil)
     private let outage = Lock<(waitsForLog: Bool, reader: NodeAPI?)>((false, nil))
 
     package init(_ name: String) { self.name = name }
 
     /// Passes all further requests to `api`.
-    package func open(to api: NodeAPI) { handler.withLock { $0 = api.answer } }
+    package func open(to api: NodeAPI) { opened.withLock { $0 = Opened(api) } }
 
     /// Runs `body`, which waits for etcd; meanwhile `reader` answers the requests that do not need the log.
     package func waitingForLog<Value>(reader: NodeAPI?, _ body: () async throws -> Value) async rethrows -> Value {
@@ -28,13 +35,13 @@ package final class StartupGate: Sendable {
     }
 
     package func answer(_ request: APIRequest) async -> APIResponse {
-        if let handler = handler.withLock({ $0 }) { return await handler(request) }
+        if let opened = opened.withLock({ $0 }) { return await opened.api.answer(request) }
         let isLocalRead = Self.isLocalRead(request)
         let end =
             System.elapsedMilliseconds + (request.isMonitoring ? Self.probeMilliseconds : Self.requestMilliseconds)
         while true {
             let (waitsForLog, reader) = outage.withLock { $0 }
-            if let handler = handler.withLock({ $0 }) { return await handler(request) }
+            if let opened = opened.withLock({ $0 }) { return await opened.api.answer(request) }
             // The reader's store is closed when etcd responds, and the API then takes over the request.
             if isLocalRead, let response = await reader?.answer(request), outage.withLock({ $0.waitsForLog }) {
                 return response
