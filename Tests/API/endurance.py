@@ -18,7 +18,7 @@ from harness import DEPLOYMENT, ROOT, Node, Receiver, start_etcd, until, writes
 
 WRITES_PER_REQUEST = 5
 # How far the last quarter of the run may be above the second. The first is for warming up.
-GROWTH_MAX = {"KiB": 2048, "files": 3}
+GROWTH_MAX = {"KiB": 1024, "files": 3}
 
 
 def usage(node: Node) -> dict[str, int]:

@@ -43,6 +43,22 @@ import Testing
         }
     }
 
+    @Test("a follower forgets the entries that the leader trims, and would still trim as far") func follower() {
+        var options = ReplicaOptions(name: "r")
+        options.logRetainedEntries = 10
+        var (complete, forgetful) = (LogGrowth(), LogGrowth())
+        for index in 1...200 as ClosedRange<UInt64> {
+            let entry = LogEntry(index: 3 * index, command: [0])
+            complete.add([entry])
+            forgetful.add([entry])
+            let members = [MemberReport(member: "r", syncedIndex: entry.index / 50 * 50)]
+            let retention = LogRetention(options: options, members: members, hasTransport: false)
+            forgetful.forgetTrimmable(retention)
+            #expect(retention.trimIndex(forgetful) == retention.trimIndex(complete))
+            #expect(forgetful.entries.count < 20)
+        }
+    }
+
     @Test(
         "snapshots cost at most twice the backlog, and the log stays bounded",
         arguments: [200, 600, 2048, 8192] as [UInt64]

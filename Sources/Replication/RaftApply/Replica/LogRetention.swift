@@ -65,7 +65,7 @@ struct LogRetention: Sendable {
 /// How the log has grown since this replica started: the indices of its entries, and their sizes.
 struct LogGrowth: Sendable {
     /// The index of each untrimmed entry, with the cumulative size in bytes of all entries up to and including it.
-    private var entries: [(index: UInt64, bytes: UInt64)] = []
+    private(set) var entries: [(index: UInt64, bytes: UInt64)] = []
     private var bytes: UInt64 = 0
     private var bytesAtSnapshot: UInt64 = 0
     private var bytesTrimmed: UInt64 = 0
@@ -89,6 +89,14 @@ struct LogGrowth: Sendable {
     mutating func trimmed(through index: UInt64) {
         (trimmedThrough, bytesTrimmed) = (index, bytes - bytes(after: index))
         entries.removeAll { $0.index <= index }
+    }
+
+    /// Forgets the entries that the leader trims, so that a follower's list does not grow for ever.
+    ///
+    /// They do not count as trimmed, and the last one stays, so this replica repeats the trim if it becomes the leader.
+    mutating func forgetTrimmable(_ retention: LogRetention) {
+        guard let through = retention.trimIndex(self) else { return }
+        entries.removeFirst(max(0, entries.prefix { $0.index <= through }.count - 1))
     }
 
     /// The index up to which the log can be trimmed if its newest `kept` bytes must stay; nil if it has no more than

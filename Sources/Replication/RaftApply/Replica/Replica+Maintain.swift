@@ -73,11 +73,13 @@ extension Replica {
         admission.withLock { $0.update(members, now: now, silence: silence) }
         try compareDigests(digests, members)
         rounds.number += 1
-        if case .log(let log, let transport?) = source, rounds.number % Self.roundsPerDiscard == 0,
-            let newest = try await log.newestSnapshot()
-        {
+        guard case .log(let log, let transport) = source, rounds.number % Self.roundsPerDiscard == 0 else { return }
+        var retention = LogRetention(options: options, members: members, hasTransport: transport != nil)
+        if let transport, let newest = try await log.newestSnapshot() {
+            retention.snapshot = newest
             await transport.discardSnapshots(of: options.name, before: newest.index)
         }
+        if !isLeading { growth.withLock { $0.forgetTrimmable(retention) } }
     }
 
     private func report(_ synced: UInt64, _ digests: [UInt64: String], _ space: ReplicaSpace?)
