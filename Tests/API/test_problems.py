@@ -6,6 +6,7 @@ import pathlib
 import re
 import shutil
 import signal
+import subprocess
 from unittest import mock
 
 from harness import DEPLOYMENT, ROOT, Node, make_certificate, probe, tool, until, writes
@@ -125,10 +126,10 @@ class ProblemTest(RestoringTest):
         with mock.patch.dict(os.environ, ETCD_QUOTA_BACKEND_BYTES=str(2 << 20)):
             node, other = self.replica(), self.replica(name="r2")
         node.post("/configure", DEPLOYMENT)
-        node.post("/pause?region=eu")
         other.stop(signal.SIGTERM)
         self.reported(node, "replicaSilent")
-        until(lambda: append(node, "k").status != 200)
+        put = ["etcdctl", "--endpoints", self.etcd, "put", "filler"]
+        until(lambda: b"space" in subprocess.run(put, input=b"x" * 500_000, capture_output=True, check=False).stderr)
         self.reported(node, "logRejectsWrites", 75)
         with self.etcd_outage():
             shutil.rmtree(other.directory)
