@@ -49,7 +49,6 @@ static void send_append(struct client *client) {
     } else {
         length = snprintf(request, sizeof request, http, size, body);
     }
-    client->filled = 0;
     send_text(client, request, length);
 }
 
@@ -106,9 +105,12 @@ int main(int count, char **arguments) {
         int ready = epoll_wait(poller, events, 64, 30000);
         if (ready <= 0) errx(1, "no response within 30 s");
         for (int index = 0; index < ready; index++) {
-            if (!receive(events[index].data.ptr)) continue;
+            struct client *client = events[index].data.ptr;
+            if (!receive(client)) continue;
+            // Forget the response now, or a PING from NATS would count the last one again.
+            client->filled = 0;
             acknowledged++;
-            if (now() < end) send_append(events[index].data.ptr);
+            if (now() < end) send_append(client);
             else in_flight--;
         }
     }
