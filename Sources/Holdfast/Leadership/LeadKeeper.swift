@@ -63,6 +63,24 @@ public final class LeadKeeper: Sendable {
         self.init(region: region, ask: { try await controller.lease($0) }, isDrained: isDrained)
     }
 
+    /// Creates a keeper whose controller is in this process, and that can wait for its queue after a promotion.
+    ///
+    /// With `waitsForBacklog`, a promoted region writes only after it has received the writes of the previous primary,
+    /// which would otherwise overwrite newer ones. The region's queue must then be delivered while it is the primary.
+    public convenience init(
+        _ controller: some DeploymentController,
+        region: RegionID,
+        waitsForBacklog: Bool,
+        isDrained: @escaping @Sendable () async throws -> Bool = { true }
+    ) {
+        self.init(
+            region: region,
+            waitsForBacklog: waitsForBacklog,
+            ask: { try await controller.lease($0) },
+            isDrained: isDrained
+        )
+    }
+
     /// Creates a keeper that reaches its controller through a transport that you provide.
     ///
     /// - Parameters:
@@ -82,13 +100,14 @@ public final class LeadKeeper: Sendable {
         self.init(region: region, time: time, logger: logger, waitsForBacklog: false, ask: ask, isDrained: isDrained)
     }
 
-    init(
+    /// Creates a keeper with your own transport; see ``init(_:region:waitsForBacklog:isDrained:)`` for the option.
+    public init(
         region: RegionID,
-        time: any TimeSource,
-        logger: Logger,
+        time: any TimeSource = SystemTime(),
+        logger: Logger = Logger(label: "holdfast"),
         waitsForBacklog: Bool,
         ask: @escaping @Sendable (LeaseRequest) async throws -> Lease,
-        isDrained: @escaping @Sendable () async throws -> Bool
+        isDrained: @escaping @Sendable () async throws -> Bool = { true }
     ) {
         (self.region, self.time, self.logger, self.ask, self.isDrained) = (region, time, logger, ask, isDrained)
         self.waitsForBacklog = waitsForBacklog

@@ -125,7 +125,7 @@ func leases1(_ directory: String) async throws {
         at: directory + "/store",
         configuration: configuration
     )
-    let lead = LeadKeeper(controller, region: "us")
+    let lead = LeadKeeper(controller, region: "us", waitsForBacklog: true)
     let renewing = Task { try await lead.run() }  // Or add it to your ServiceGroup.
 
     try await lead.write(waitMilliseconds: .max) { epoch in

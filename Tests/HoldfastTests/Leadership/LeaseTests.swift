@@ -170,6 +170,25 @@ import Testing
         await controller.close()
     }
 
+    @Test("a keeper can hold back a promoted region until its queue is delivered", arguments: [true, false])
+    func backlog(waits: Bool) async throws {
+        let deployment = try await Deployment(["us", "eu"], suspectAfterMilliseconds: 400, options: .small)
+        let controller = deployment.controller
+        try await controller.append(key: "k", value: "old", to: "eu")
+        try await controller.demoteAndPromote("us", to: "eu")
+        let keeper = LeadKeeper(controller, region: "eu", waitsForBacklog: waits)
+        let running = Task { try await keeper.run() }
+        if waits {
+            try await until { keeper.lead != nil }
+            #expect(await code { try await keeper.write { $0 } } == .notLeader)
+            try await controller.acknowledge("eu", through: 1)
+        }
+        #expect(try await keeper.write(waitMilliseconds: 3_600_000) { $0 } == 2)
+        running.cancel()
+        try await running.value
+        await controller.close()
+    }
+
     @Test("a region that needs more than a second for each request gets a lease") func slow() async throws {
         let deployment = try await leased()
         let (controller, requests) = (deployment.controller, Lock(0))
