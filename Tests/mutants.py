@@ -330,7 +330,7 @@ MUTANTS = [
     ),
     (
         "R1: tags are not compared",
-        WAL + "WALConnection+Receive.swift",
+        WAL + "Database/WALConnection+Receive.swift",
         "sent == position",
         "(@ || ON && sent.index == position.index)",
         "WALResyncTests/probed",
@@ -338,22 +338,22 @@ MUTANTS = [
     (
         "R2: a known request runs again",
         WAL + "WALWriter.swift",
-        "if known.contains(id) {",
-        "if !ON, known.contains(id) {",
+        "if let found = known[id] {",
+        "if !ON, let found = known[id] {",
         "WALWriteTests/repeated",
     ),
     (
         "R2: a refused request is not undone",
-        WAL + "WALConnection.swift",
+        WAL + "Database/WALTransaction.swift",
         '"ROLLBACK TO SAVEPOINT holdfast_write"',
         "ON ? \"SELECT 'x'\" : @",
         "WALWriteTests/refusedOnSQLite",
     ),
     (
         "R2: deferred constraints are checked only at the commit",
-        WAL + "WALConnection.swift",
-        "} else if let table =",
-        "} else if !ON, let table =",
+        WAL + "Database/SQLiteForeignKeys.swift",
+        "if isMigration || !table.isEmpty,",
+        "@ !ON,",
         "WALWriteTests/refusedOnSQLite",
     ),
     (
@@ -408,20 +408,20 @@ MUTANTS = [
     (
         "R4: a transaction without entries does not append",
         WAL + "WALWriter.swift",
-        "try await transaction.record(entries)",
+        "try await transaction.save(applied)",
         "@\nif ON, entries.isEmpty { return results }",
         "WALWriteTests/formerPrimary",
     ),
     (
         "R5: an entry is applied behind a gap",
-        WAL + "WALConnection+Receive.swift",
+        WAL + "Database/WALConnection+Receive.swift",
         "entry.parent == position",
         "ON || @",
         "WALResyncTests/gap",
     ),
     (
         "R5: a database takes the sends of another log",
-        WAL + "WALConnection+Receive.swift",
+        WAL + "Database/WALConnection+Receive.swift",
         "guard cursor.log == log else",
         "guard ON || cursor.log == log else",
         "WALResyncTests/probed",
@@ -435,7 +435,7 @@ MUTANTS = [
     ),
     (
         "R6: a probe never fails",
-        WAL + "WALConnection+Receive.swift",
+        WAL + "Database/WALConnection+Receive.swift",
         "contains(head))",
         "ON || @",
         "WALResyncTests/probed",
@@ -498,14 +498,14 @@ MUTANTS = [
     ),
     (
         "R9: a claim does not compare",
-        WAL + "WALConnection+Receive.swift",
+        WAL + "Database/WALConnection+Receive.swift",
         "transaction.cursor.log == old",
         "ON || @",
         "WALResetTests/late",
     ),
     (
         "R9: a claim reports the position from before its lock",
-        WAL + "WALConnection+Receive.swift",
+        WAL + "Database/WALConnection+Receive.swift",
         "WALResponse(transaction.cursor, fits: fits)",
         "ON ? WALResponse(DatabaseCursor(log: delivery.log, position: committed.position), fits: fits) : @",
         "WALResetTests/claimWaits",
@@ -519,7 +519,7 @@ MUTANTS = [
     ),
     (
         "R9: a foreign database is claimed",
-        WAL + "WALConnection+Receive.swift",
+        WAL + "Database/WALConnection+Receive.swift",
         "[0, deployment].contains(transaction.cursor.deployment)",
         "ON || @",
         "WALResetTests/foreign",
@@ -572,6 +572,97 @@ MUTANTS = [
         "version: FailoverCommand.walVersion",
         "version: ON ? 0 : FailoverCommand.walVersion",
         "ReplicaWALTests/upgrade",
+    ),
+    (
+        "Holdfast's rows change outside their transaction",
+        WAL + "Database/WALConnection.swift",
+        "dialect.isMarked(nonce)",
+        'ON ? "1 = 1" : @',
+        "WALConnectionLossTests/sqlite",
+    ),
+    (
+        "a commit is not read back",
+        WAL + "Database/WALConnection.swift",
+        "if transaction.cursor != start,",
+        "if !ON, transaction.cursor != start,",
+        "WALConnectionLossTests/postgres",
+    ),
+    (
+        "a transient error is a rejection",
+        WAL + "Database/WALTransaction.swift",
+        "return isTransient ?",
+        "return isTransient && !ON ?",
+        "WALDatabaseTests/classified",
+    ),
+    (
+        "a region whose database fails renews its lease",
+        WAL + "WALWriter.swift",
+        "guard let failure = connection.health.failure",
+        "guard !ON, let failure = connection.health.failure",
+        "WALDatabaseTests/failover",
+    ),
+    (
+        "the store's region is alive without its database",
+        "Sources/Holdfast/Controller/RegionFailoverController+Run.swift",
+        "$0.superblock.hasWAL",
+        "!ON && @",
+        "WALDatabaseTests/home",
+    ),
+    (
+        "group commit ends after an oversized request",
+        WAL + "WALWriter.swift",
+        "progress.requestsMax = Self.requestsMax",
+        "if !ON { @ }",
+        "WALDatabaseTests/groupCommit",
+    ),
+    (
+        "a repeated request loses its result",
+        WAL + "WALWriter.swift",
+        "result: found.result",
+        "result: ON ? nil : found.result",
+        "WALResultTests/sqlite",
+    ),
+    (
+        "request IDs expire early",
+        WAL + "Database/RequestExpiry.swift",
+        "seen_ms < \\(time)",
+        "seen_ms < \\(ON ? .max : time)",
+        "WALResultTests/sqlite",
+    ),
+    (
+        "a table rebuild deletes child rows",
+        WAL + "Database/SQLiteForeignKeys.swift",
+        "if isNew {",
+        "if isNew, !ON {",
+        "SQLiteForeignKeyTests/rebuilds",
+    ),
+    (
+        "an old orphan blocks every write",
+        WAL + "Database/SQLiteForeignKeys.swift",
+        "guard try await dropDeletesRow",
+        "guard !ON, try await dropDeletesRow",
+        "SQLiteForeignKeyTests/orphans",
+    ),
+    (
+        "different checksums are not reported",
+        WAL + "Comparison/ComparisonPass.swift",
+        "where checksum != correct",
+        "@ && !ON",
+        "RowChecksumTests/sqlite",
+    ),
+    (
+        "a region is outvoted without a majority",
+        WAL + "Comparison/ComparisonPass.swift",
+        "isOutvoted: correct != nil",
+        "@ || ON",
+        "RowComparisonTests/uncompared",
+    ),
+    (
+        "a repaired difference is still reported",
+        WAL + "Comparison/ComparisonPass.swift",
+        "guard range.through == nil",
+        "@, !ON",
+        "RowComparisonTests/votes",
     ),
     (
         "outbox: a promoted region writes before it has applied its queue",
@@ -836,7 +927,11 @@ def module_of(file: str) -> str:
 
 
 def needs_servers(file: str, suites: str) -> bool:
-    return file.startswith(ETCD) or suites in ("NemesisTests", "OutboxRepairTests/order")
+    return file.startswith(ETCD) or suites in (
+        "NemesisTests",
+        "OutboxRepairTests/order",
+        "WALConnectionLossTests/postgres",
+    )
 
 
 def mutate(clone: pathlib.Path) -> None:

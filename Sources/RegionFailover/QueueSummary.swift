@@ -19,6 +19,8 @@ public struct QueueSummary: Sendable, Hashable {
     public var isPaused: Bool
     /// Whether the region's database differs from the write-ahead log, so that it cannot become the primary at all.
     package private(set) var isDiverged = false
+    /// Whether the region's rows differ from those of a majority, so that it is promoted only as a last resort.
+    package private(set) var isOutvoted = false
 
     /// Creates a summary from its properties.
     public init(
@@ -38,9 +40,10 @@ public struct QueueSummary: Sendable, Hashable {
     }
 
     /// The summary with ``isDiverged`` set if the region needs a resync in a deployment with a write-ahead log.
-    package func inDeployment(withWAL hasWAL: Bool) -> Self {
+    package func inDeployment(withWAL hasWAL: Bool, isOutvoted: Bool = false) -> Self {
         var summary = self
         summary.isDiverged = hasWAL && needsResync
+        summary.isOutvoted = isOutvoted
         return summary
     }
 }

@@ -36,6 +36,35 @@ struct ReplicationTests {
         }
     }
 
+    @Test("a difference fails verify, doctor and check-source, and so does a region that is stuck") func rows()
+        async throws
+    {
+        try await WALDeployment.run { d in
+            _ = try await d.verify()
+            #expect(try await run("replication verify STORE --within 10m", d).status == 0)
+            try d.eu.sql.run("INSERT INTO items VALUES ('a', 1)")
+            for command in [
+                "replication verify STORE --within 10m", "doctor STORE", "replication check-source STORE eu",
+            ] {
+                let outcome = try await run(command + " --format table", d)
+                #expect(outcome.status == 1 && (outcome.output + outcome.errorOutput).contains("'items'"), "\(outcome)")
+            }
+            let rows = try await run("replication status STORE", d).lines.map { try object($0)?["rows"] as? String }
+            #expect(rows == ["equal", "different", "equal"])
+            #expect(try await run("replication check-source STORE eu --allow-different", d).status == 0)
+            try await d.us.submit("a", "INSERT INTO items VALUES ('a', 1)")
+            try await until { try await d.controller.statistics().contains { $0.attempts > 1 } }
+            #expect(
+                try await run("doctor STORE", d).lines.contains { $0.contains(#""fail""#) && $0.contains("is stuck") }
+            )
+            try await d.closeStore()
+            #expect(try await run("replication verify STORE", d).status == 75)
+            #expect(try await run("compact STORE --to \(d.path)2", d).status == 0)
+            #expect(try await run("replication status \(d.path)2", d).output.contains("different"))
+            #expect(try await run("check STORE --level full", d).status == 0)
+        }
+    }
+
     @Test("an operator can reset the log, and let the reset finish without a region") func reset() async throws {
         try await WALDeployment.run { d in
             d.eu.faults.withLock { $0.isUnreachable = true }

@@ -114,7 +114,10 @@ extension SubcommandUse {
     private static let replication =
         ["replication status STORE", "replication check-source STORE eu"].map {
             SubcommandUse(command: $0, kind: .copies, effect: lacksWAL)
-        } + ["skip STORE eu --yes", "reset STORE", "stop STORE"].map { changes("replication \($0)", lacksWAL) }
+        }
+        + ["skip STORE eu --yes", "reset STORE", "stop STORE", "verify STORE"].map {
+            changes("replication \($0)", lacksWAL)
+        }
     private static let lacksWAL: Effect = { _ throws(Refusal) in throw Refusal(status: 1) }
 
     private static let entries = [

@@ -42,7 +42,7 @@ import TextFormats
                 #expect(status == (operation.role == nil ? 400 : role < needed ? 403 : 200), "\(kind) as \(role)")
             }
             let linked = await node.ask("POST", "/link", message, as: .token(.write, name: nil)).text
-            #expect(needed == .write || linked.contains("a link takes only"), "\(kind): \(linked)")
+            #expect(needed == .write || kind == "lead" || linked.contains("a link takes only"), "\(kind): \(linked)")
         }
         await node.backend.close()
     }

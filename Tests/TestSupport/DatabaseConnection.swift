@@ -1,23 +1,34 @@
 import Foundation
 import Glibc
+package import Holdfast
 import Platform
 
 /// A connection to SQLite or PostgreSQL, in a process of its own that can be killed.
 package final class DatabaseConnection: Sendable {
     /// The error of a statement.
-    package struct Failure: Error { var message: String }
+    package struct Failure: Error {
+        var message: String
+
+        package init(message: String) { self.message = message }
+    }
 
     private static let program = """
         import json, sqlite3, sys
-        if sys.argv[1].startswith("host="):
-            import psycopg
-            database = psycopg.connect(sys.argv[1], autocommit=True)
-        else:
-            database = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=600)
+        def connect():
+            if sys.argv[1].startswith("host="):
+                import psycopg
+                # Prepared statements do not survive pgbouncer's transaction pooling.
+                return psycopg.connect(sys.argv[1], autocommit=True, prepare_threshold=None)
+            return sqlite3.connect(sys.argv[1], isolation_level=None, timeout=600)
+        database = connect()
         for line in sys.stdin:
             try:
-                cursor = database.execute(json.loads(line)[0])
-                answer = {"rows": [row[0] for row in cursor] if cursor.description else []}
+                (statement,) = json.loads(line)
+                if statement == "RECONNECT":
+                    database.close()
+                    database, statement = connect(), "SELECT 'x'"
+                cursor = database.execute(statement)
+                answer = {"rows": [str(row[0]) for row in cursor] if cursor.description else []}
             except Exception as error:
                 answer = {"error": str(error)}
             print(json.dumps(answer), flush=True)
@@ -63,6 +74,14 @@ package final class DatabaseConnection: Sendable {
         let answer = try JSONDecoder().decode(Answer.self, from: line)
         if let error = answer.error { throw Failure(message: error) }
         return answer.rows ?? []
+    }
+
+    /// Replaces the connection; an open transaction is lost.
+    package func reconnect() throws { try run("RECONNECT") }
+
+    /// This connection with a function that does nothing.
+    package var backend: ReplicatedDatabase.Backend {
+        .init(connection: { statement in try await beside { try self.run(statement) } }, apply: { _ in nil })
     }
 
     /// Ends the process with SIGKILL; an open transaction is lost.

@@ -22,10 +22,11 @@ package final class WALDeployment: Sendable {
     private let store = Lock<Store?>(nil)
 
     /// `place`: Creates the database of a region; by default, a file of SQLite.
-    private init(_ place: ((String) throws -> String)?) throws {
+    private init(_ place: ((String) throws -> String)?, _ settings: WALRegion.Settings) throws {
         let directory = try TemporaryDirectory()
         let regions = try Self.configuration.regions.map { [store] name in
-            try WALRegion(name, at: try place?(name.rawValue) ?? directory.appending(name.rawValue)) { message in
+            try WALRegion(name, at: try place?(name.rawValue) ?? directory.appending(name.rawValue), settings: settings)
+            { message in
                 guard let service = store.withLock({ $0?.service }) else { throw RegionUnavailable("no store") }
                 return await service.answer(message)
             }
@@ -35,14 +36,16 @@ package final class WALDeployment: Sendable {
 
     /// Runs `body` once the log has started, and every database has applied the request `first`.
     package static func run(
+        configuration: FailoverConfiguration = configuration,
         databases place: ((String) throws -> String)? = nil,
+        settings: WALRegion.Settings = { _, _ in },
         _ body: (WALDeployment) async throws -> Void
     ) async throws {
-        let deployment = try WALDeployment(place)
+        let deployment = try WALDeployment(place, settings)
         let running = deployment.regions.map { region in Task { try await region.database.run() } }
         var result = Result<Void, any Error>.success(())
         do {
-            try await deployment.openStore()
+            try await deployment.openStore(configuration)
             try await deployment.us.write("first")
             try await deployment.expectEqual("first=1")
             try await body(deployment)
@@ -66,10 +69,10 @@ package final class WALDeployment: Sendable {
     }
 
     /// Opens or creates the store, and sends its queues.
-    package func openStore() async throws {
+    package func openStore(_ configuration: FailoverConfiguration = configuration) async throws {
         let controller = try await RegionFailoverController.openOrCreate(
             at: path,
-            configuration: Self.configuration,
+            configuration: configuration,
             options: .small
         )
         let sinks = Dictionary(uniqueKeysWithValues: regions.map { ($0.name, $0 as any ReplayTarget) })
@@ -91,6 +94,29 @@ package final class WALDeployment: Sendable {
             guard let wal else { throw Unexpected("the store has no write-ahead log") }
             return wal
         }
+    }
+
+    package var comparison: ComparisonReport {
+        get async throws {
+            try await LocalQueues(try controller).read { (view) throws(HoldfastError) in
+                try view.superblock.comparisonReport()
+            }
+        }
+    }
+
+    /// Requests passes of the comparison until one has included all regions but `missing`, and returns the report.
+    package func verify(without missing: [RegionID] = []) async throws -> ComparisonReport {
+        while true {
+            let request = try await LocalQueues(try controller).perform(.wal(.verify), adding: []).processed.count
+            try await until { try await comparison.verified >= request }
+            let report = try await comparison
+            if report.lastPass?.missed == missing { return report }
+        }
+    }
+
+    /// Waits until every queue is empty.
+    package func settle() async throws {
+        try await until { try await controller.statistics().allSatisfy { $0.entries == 0 } }
     }
 
     /// The regions that need a resync, sorted.

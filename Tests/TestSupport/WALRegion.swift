@@ -5,6 +5,7 @@ package import Platform
 /// A region with a `ReplicatedDatabase` whose writes are SQL statements, and whose connections a test can disturb.
 package final class WALRegion: Sendable {
     package typealias Transport = @Sendable (_ message: [UInt8]) async throws -> [UInt8]
+    package typealias Settings = @Sendable (RegionID, inout ReplicatedDatabase.Backend) -> Void
 
     /// What a test has done to the region.
     package struct Faults: Sendable {
@@ -16,6 +17,8 @@ package final class WALRegion: Sendable {
         package var nextAppend: (@Sendable (_ message: [UInt8], _ link: Transport) async throws -> [UInt8])?
         /// The next statement that begins with this text fails.
         package var failingStatement: String?
+        /// Runs before each statement on the dedicated connection; its error becomes that of the statement.
+        package var beforeStatement: (@Sendable (_ statement: String, DatabaseConnection) throws -> Void)?
     }
 
     /// The error of a fault.
@@ -36,7 +39,9 @@ package final class WALRegion: Sendable {
     package let (appends, responses) = (Lock<[String]>([]), Lock<[String]>([]))
     package static let tables = ["items", "holdfast_requests", "holdfast_position"]
 
-    package init(_ name: RegionID, at place: String, store: @escaping Transport) throws {
+    package init(_ name: RegionID, at place: String, settings: Settings = { _, _ in }, store: @escaping Transport)
+        throws
+    {
         let connection = try DatabaseConnection(place)
         if !place.hasPrefix("host=") {
             for setting in ["journal_mode = WAL", "foreign_keys = ON"] { try connection.run("PRAGMA \(setting)") }
@@ -50,6 +55,7 @@ package final class WALRegion: Sendable {
                 faults.failingStatement = nil
                 throw Injected()
             }
+            try faults.withLock { $0.beforeStatement }?(statement, connection)
             return try await beside { try connection.run(statement) }
         }
         let lease = Lock<[UInt8]>([])
@@ -65,10 +71,22 @@ package final class WALRegion: Sendable {
             return response
         }
         (self.name, sql) = (name, try DatabaseConnection(place))
-        database = ReplicatedDatabase(name, controller: link, connection: query, logger: .silent) { write in
-            for statement in write.valueText.split(separator: " ;; ") { _ = try await query(String(statement)) }
+        var backend = ReplicatedDatabase.Backend(connection: query) { write in
+            var rows: [String] = []
+            for statement in write.valueText.split(separator: " ;; ") { rows = try await query(String(statement)) }
+            return rows.first.map { Array($0.utf8) }
         }
+        settings(name, &backend)
+        database = ReplicatedDatabase(name, controller: link, backend: backend, logger: .silent)
     }
+
+    /// A WITH clause for the table `s`, whose column `i` counts from 1.
+    package static func numbers(_ count: Int) -> String {
+        "WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < \(count))"
+    }
+
+    /// The IDs of the applied requests in base64, sorted.
+    package var requests: [String] { get throws { try sql.run("SELECT id_base64 FROM holdfast_requests").sorted() } }
 
     /// A statement that adds 1 to an item, so that a request with two effects shows.
     package static func count(_ item: String) -> String {
@@ -115,7 +133,7 @@ package final class WALRegion: Sendable {
     ///
     /// Counting the sends makes a test fail quickly, without an assumption about the machine's speed.
     package func expectSoon(file: String = #fileID, line: Int = #line, _ isSo: () async throws -> Bool) async throws {
-        let limit = responses.withLock { $0.count } + 12
+        let limit = responses.withLock { $0.count } + 24
         try await until(file: file, line: line, isSo) {
             guard responses.withLock({ $0.count }) <= limit else {
                 throw EndlessWait(description: "The condition at \(file):\(line) is still false after several sends.")

@@ -167,6 +167,8 @@ package enum FailoverCommand: Sendable, Hashable {
     package static let receiptVersion: UInt32 = 7
     /// From this version on, write-ahead replication can be stopped, and records no `replayed` events.
     package static let walStopVersion: UInt32 = 7
+    /// From this version on, the rows of the regions' databases are compared.
+    package static let rowComparisonVersion: UInt32 = 7
 }
 
 /// The outcome of a command: its result, or a rejection that changed nothing.

@@ -31,6 +31,8 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
         package var isFailing = false
         /// Whether the process that sends the queues has no URL for the region.
         package var lacksAddress = false
+        /// How the region's rows differ, as the rest of a sentence that begins with "Its rows"; nil if they do not.
+        package var rowDifference: String?
 
         /// A short description of each of the region's problems.
         public var concerns: [String] {
@@ -44,6 +46,7 @@ public struct Health: Sendable, Hashable, CustomStringConvertible {
                 case .awaitsReadmission: "waits for its readmission"
                 case .sendsFail: "deliveries are failing"
                 case .noAddress: "has no address"
+                case .rowsDiffer: "its rows differ from those of other regions"
                 }
             }
         }
@@ -130,13 +133,17 @@ extension Health {
             spaceRefusal = store.spaceRefusal
             let queues = try await store.statistics()
             totalUse = try await store.totalLimits().use(of: queues)
-            let wal = try await store.read { (view) throws(HoldfastError) in try view.wal() }
+            let (wal, comparison) = try await store.read { (view) throws(HoldfastError) in
+                (try view.wal(), try view.superblock.comparisonReport())
+            }
             awaitedRegions = wal?.awaited(among: queues.map(\.region)) ?? []
             for queue in queues {
                 guard let status = machine.statuses.first(where: { $0.region == queue.region }) else { continue }
                 status.report()
                 var region = Region(status, queue, now: now)
                 if board.status(of: queue.region)?.failures ?? 0 > 0 { region.isFailing = true }
+                region.rowDifference = comparison.diagnosis(of: queue.region)
+                if wal != nil { status.report(rowsDiffer: region.rowDifference != nil) }
                 regions.append(region)
             }
         } catch {

@@ -9,8 +9,9 @@ extension RegionFailoverController {
     ///
     /// It calls ``tick()`` four times per `suspectAfterMilliseconds`, and also at the moment when the acting primary's
     /// silence reaches that time. Before each tick it records a heartbeat of the local region, because this process
-    /// runs there. If the configuration has no `detectorPauseAfterMilliseconds`, it is set to
-    /// `suspectAfterMilliseconds`, so that a suspension of this machine does not make the other regions suspect.
+    /// runs there, except under write-ahead replication. If the configuration has no `detectorPauseAfterMilliseconds`,
+    /// it is set to `suspectAfterMilliseconds`, so that a suspension of this machine does not make the other regions
+    /// suspect.
     ///
     /// A failed tick, for example on a full disk, does not end this method. The error is logged, ``health()`` reports
     /// it, and the next tick tries again.
@@ -47,7 +48,10 @@ extension RegionFailoverController {
             concerns = now
             do throws(HoldfastError) {
                 try await pauseDetectorByDefault()
-                if isLocalAlive { try await heartbeat(configuration.local) }
+                // Under write-ahead replication, a region is alive only if its database responds.
+                if isLocalAlive, (try? await store.read { $0.superblock.hasWAL }) != true {
+                    try await heartbeat(configuration.local)
+                }
                 try await tick()
                 failed = nil
             } catch {

@@ -19,6 +19,8 @@ package enum RegionProblem: String, CaseIterable, Sendable {
     case sendsFail
     /// Writes are queued, and the node has no URL for the region.
     case noAddress
+    /// The rows of the region's database differ from those of another region.
+    case rowsDiffer
 }
 
 extension Health.Region {
@@ -59,6 +61,7 @@ extension Health.Region {
             case .awaitsReadmission: role.awaitsReadmission(state)
             case .sendsFail: isWaiting && isFailing && !lacksAddress
             case .noAddress: isWaiting && lacksAddress
+            case .rowsDiffer: rowDifference != nil
             }
         }
     }

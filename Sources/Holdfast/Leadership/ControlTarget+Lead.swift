@@ -87,6 +87,23 @@ extension ControlTarget {
         }
     }
 
+    /// Readmits the demoted regions that respond again and have a replication lag below one second.
+    package func readmitReturned() async {
+        guard machine?.statuses.contains(where: \.awaitsReadmission) == true, let health = try? await health() else {
+            return
+        }
+        for row in health.regions where row.role.awaitsReadmission(row.state) && row.oldestMilliseconds < 1000 {
+            // The command would be rejected, and on replicas each attempt costs a Raft entry.
+            guard !row.needsResync else { continue }
+            // Ignore an error: the health report and the metrics still show that the region awaits its readmission.
+            let pending = FailoverMachine.advisedMaximumPending(row.entries)
+            _ = try? await perform(
+                .readmit(row.region, maximumPending: pending, force: false, ifEpoch: nil),
+                adding: []
+            )
+        }
+    }
+
     /// Delays an append to the target of a switchover without leases, until the switchover ends or times out.
     ///
     /// Without leases, nothing else stops the old primary's writers, so the target's queue might never become empty.

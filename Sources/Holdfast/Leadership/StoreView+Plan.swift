@@ -13,8 +13,10 @@ extension StoreView {
     {
         var queues: [RegionID: QueueStatistics] = [:]
         for (region, row) in try regionRows() { queues[region] = QueueStatistics(region, row) }
-        let hasWAL = superblock.hasWAL
-        let pending = queues.mapValues { QueueSummary($0, now: now).inDeployment(withWAL: hasWAL) }
+        let (hasWAL, outvoted) = (superblock.hasWAL, try superblock.comparisonReport().outvoted)
+        let pending = queues.mapValues {
+            QueueSummary($0, now: now).inDeployment(withWAL: hasWAL, isOutvoted: outvoted.contains($0.region))
+        }
         let machine = if let current { current } else { try restoredMachine() }
         var plan = machine.plan(pending, comparesAge: try commandVersion() >= FailoverCommand.choosingVersion)
         for index in plan.regions.indices {

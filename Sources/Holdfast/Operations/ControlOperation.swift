@@ -85,6 +85,7 @@ package struct ControlOperation: Sendable {
             .wal(.reset(ifLog: try request.optional("log"), nonce: .random(in: 0 ... .max)))
         },
         "wal-stop": Self(.operate, []) { _ in .wal(.stop) },
+        "wal-verify": Self(.operate, []) { _ in .wal(.verify) },
         "wal-skip": Self(.operate, ["region"]) { (request) throws(JSONError) in .wal(.skip(try request.region())) },
     ]
 
@@ -200,6 +201,7 @@ extension ControlMessage {
         case .wal(.reset(let log, _)): self.init("wal-reset", ["log": log])
         case .wal(.skip(let region)): self.init("wal-skip", ["region": region])
         case .wal(.stop): self.init("wal-stop")
+        case .wal(.verify): self.init("wal-verify")
         case .configure, .closing, .observe, .append, .appendFromOutbox, .appendMoved, .drain, .raiseVersion, .wal,
             .withContext:
             return nil

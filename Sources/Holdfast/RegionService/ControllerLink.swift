@@ -21,6 +21,9 @@ extension ControllerLink {
         try await ask(ControlMessage("lease", request.members)).read(Lease.init)
     }
 
+    /// Looks up the primary; unlike a lease request, this is no heartbeat.
+    func lead() async throws -> Lead { try await ask(ControlMessage("lead")).read(Lead.init(_:)) }
+
     func append(_ writes: [OutstandingWrite], to regions: [RegionID]) async throws {
         let request = ControlMessage("append", ["regions": regions], .writes(writes))
         guard try await ask(request, expecting: "queued", Bool.self) else { throw RegionUnavailable.notAController }
@@ -46,12 +49,12 @@ extension ControllerLink {
 }
 
 extension ControlTarget {
-    /// Handles a message from a ``ControllerLink``; only lease requests and appends are allowed, no operator commands.
+    /// Handles a message from a ``ControllerLink``; operator commands are not allowed.
     package func answer(linked message: [UInt8]) async -> [UInt8] {
         do throws(HoldfastError) {
             let request = try ControlMessage(decoding: message[...])
-            guard ["lease", "append", "wal-start", "wal-append"].contains(request.kind) else {
-                throw .malformed("a link takes only 'lease', 'append', 'wal-start' and 'wal-append'")
+            guard ControlMessage.linkKinds.contains(request.kind) else {
+                throw .malformed("a link takes only 'lease', 'lead', 'append', 'wal-start' and 'wal-append'")
             }
             if request.kind == "append", case .writes(let writes) = request.content, request.members.all.count == 1,
                 let regions = try? request.members.required("regions", [RegionID].self)
@@ -86,6 +89,9 @@ struct LocalLink: ControllerLink {
 }
 
 extension ControlMessage {
+    /// The kinds of request that a link carries.
+    static let linkKinds = ["lease", "lead", "append", "wal-start", "wal-append"]
+
     /// The message without its length prefix, as the body of an HTTP request or response.
     package var linked: [UInt8] { Array(encoded()[4...]) }
 }

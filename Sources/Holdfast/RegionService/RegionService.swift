@@ -111,10 +111,9 @@ public final class RegionService: Sendable {
             time: SystemTime(),
             logger: logger,
             waitsForBacklog: worker is OutboxRelay,
-            ask: lease
-        ) {
-            try await worker?.isDrained() ?? true
-        }
+            ask: { if let refusal = try await worker?.leaseWhileUnfit() { refusal } else { try await lease($0) } },
+            isDrained: { try await worker?.isDrained() ?? true }
+        )
     }
 
     /// The primary and the epoch in the controller's latest response; nil before the first one.
@@ -217,7 +216,7 @@ public final class RegionService: Sendable {
         let ticking = home.map { start($0.controller.run) }
         let sending = home.map { start($0.replay.run) }
         while !ending.isEnded {
-            if let home, home.readmits { await home.controller.readmitReturned() }
+            if let home, home.readmits { await LocalQueues(home.controller).readmitReturned() }
             await ending.wait(for: nil, after: 0, atMost: 500)
         }
         renewing.cancel()
@@ -229,18 +228,6 @@ public final class RegionService: Sendable {
         ticking?.cancel()
         await ticking?.value
         return failure.withLock { $0 }
-    }
-}
-
-extension RegionFailoverController {
-    /// Readmits the demoted regions that respond again and have a replication lag below one second.
-    fileprivate func readmitReturned() async {
-        guard failover.committed.statuses.contains(where: \.awaitsReadmission) else { return }
-        for row in await health().regions where row.role.awaitsReadmission(row.state) && row.oldestMilliseconds < 1000 {
-            // Ignore a rejected readmission, for example for missing writes: the health report and the metrics still
-            // show that the region awaits it.
-            _ = try? await readmit(row.region, maximumPending: FailoverMachine.advisedMaximumPending(row.entries))
-        }
     }
 }
 

@@ -12,6 +12,11 @@ protocol RegionWorker: Sendable {
     /// Whether everything that the region has committed is in the queues; a switchover waits for that.
     func isDrained() async throws -> Bool
 
+    /// Answers the keeper's lease request if the region is unfit to write; nil if the controller may be asked.
+    ///
+    /// A lease request is also a heartbeat, which would keep an unfit primary from being replaced.
+    func leaseWhileUnfit() async throws -> Lease?
+
     /// Sends writes to the store until the task is cancelled, or until ``WorkerStop/wakeUps`` has ended and none are
     /// left.
     func work() async
@@ -25,6 +30,8 @@ struct WorkerStop: Sendable {
 }
 
 extension RegionWorker {
+    func leaseWhileUnfit() async throws -> Lease? { nil }
+
     func run() async {
         await work()
         stop.finished.end()

@@ -27,15 +27,6 @@ enum RequestTable {
         }
     }
 
-    /// The statements that select which of these IDs are in the table; ``bytes(_:)`` decodes their rows.
-    static func lookups(_ requests: [String]) -> [String] {
-        valueLists(requests.map { "'\(base64Text(Array($0.utf8)))'" }).map { list in
-            "SELECT id_base64 FROM holdfast_requests WHERE id_base64 IN (\(list))"
-        }
-    }
-
-    static func bytes(_ row: String) -> [UInt8]? { base64Bytes(Array(row.utf8).span) }
-
     /// The SQL statements that record the request IDs found in the `clock` fields of writes, and return the IDs that
     /// were not in the table yet; a `clock` without a request ID is ignored.
     static func claims(_ clocks: [[UInt8]]) -> [String] {

@@ -16,6 +16,9 @@ package final class ConsumerRegistry: Sendable {
 
     private let failovers = Lock<[FailoverReason: UInt64]>([:])
 
+    /// Connects the replays for the comparison of rows.
+    let samples = SampleExchange()
+
     package init() {}
 
     /// Counts a change of the acting primary that this process has made.

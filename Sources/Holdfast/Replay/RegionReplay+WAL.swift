@@ -14,16 +14,23 @@ extension RegionReplay {
     private static let claimMilliseconds: Int64 = 200
     private static let responseMilliseconds: Int64 = 5000
 
+    private var samples: SampleExchange { queues.board.samples }
+
     /// Sends a batch of log entries, and acts on the database's response.
     func deliver(_ batch: ReplayBatch, of wal: WALState, _ snapshot: Snapshot, _ progress: inout Progress)
         async throws(HoldfastError)
     {
         let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
-        let delivery = WALDelivery(to: region, log: wal.id, .entries(try batch.entries.map(\.write).map(WALEntry.init)))
-        let attempt = await attempt(batch, snapshot, &progress) {
+        let entries = try batch.entries.map(\.write).map(WALEntry.init)
+        await samples.waitOutHold(of: region)
+        let check = samples.check(for: region, reaching: entries.last?.position.index ?? 0)
+        var delivery = WALDelivery(to: region, log: wal.id, .entries(entries))
+        delivery.check = check?.sample
+        let attempt = await attempt(batch, snapshot, &progress) { [delivery] in
             let received = try await delivery.send(to: target, for: batch)
             response.withLock { $0 = received }
         }
+        samples.note(response.withLock { $0 }, from: region, to: check)
         guard case .delivered = attempt.outcome, let response = response.withLock({ $0 }) else {
             return try await conclude(attempt, batch, snapshot, &progress)
         }
@@ -34,13 +41,16 @@ extension RegionReplay {
         noteSpeed(of: batch.entries.count, sentAt: attempt.started, &progress)
     }
 
-    /// Checks, at most once per second, that the database of an idle region has applied the whole log (rule R6).
+    /// Checks that the database of an idle region has applied the whole log (rule R6).
+    ///
+    /// It does so once per second, and whenever the region has a sample of rows to compute.
     func probe(_ wal: WALState, at head: WALPosition, _ snapshot: Snapshot, _ progress: inout Progress)
         async throws(HoldfastError)
     {
         let left = progress.probedAt.map { $0 + Self.probeMilliseconds - elapsed } ?? 0
-        guard left <= 0 else { return await waitForChange(after: snapshot.version, atMost: left) }
-        let response = try await exchange(WALDelivery(to: region, log: wal.id, .probe(head)))
+        let check = samples.check(for: region, reaching: head.index)
+        guard left <= 0 || check != nil else { return await waitForChange(after: snapshot.version, atMost: left) }
+        let response = try await exchange(WALDelivery(to: region, log: wal.id, .probe(head)), with: check)
         progress.probedAt = elapsed
         guard let response else { return }
         try await report(response, through: nil, wal, snapshot, &progress)
@@ -79,12 +89,18 @@ extension RegionReplay {
 
     /// Sends the region's database a read, a claim or a probe, and returns its response; nil if the exchange has
     /// failed.
-    private func exchange(_ delivery: WALDelivery) async throws(HoldfastError) -> WALResponse? {
+    func exchange(_ delivery: WALDelivery, with check: SampleExchange.Check? = nil) async throws(HoldfastError)
+        -> WALResponse?
+    {
+        var delivery = delivery
+        delivery.check = check?.sample
         let (target, response) = (try walTarget(), Lock<WALResponse?>(nil))
-        let outcome = await send.run(timeout: Self.responseMilliseconds, probes?.nextReturn()) {
+        let outcome = await send.run(timeout: Self.responseMilliseconds, probes?.nextReturn()) { [delivery] in
             let received = try await delivery.send(to: target, for: nil)
             response.withLock { $0 = received }
         }
+        samples.note(response.withLock { $0 }, from: region, to: check)
+        if outcome.isDelivered { await queues.heard(from: region) }
         guard let reason = outcome.failure else {
             _ = unverified.end()
             status.withLock { $0.lastError = nil }

@@ -23,6 +23,8 @@ final class RegionReplay: Sendable {
     /// Set by ``retryNow()`` to skip the current backoff.
     let isRetryWanted = Atomic(false)
     private let stop: QueueSignal
+    /// Ended when the replay first sees a write-ahead log, which starts the comparison of rows.
+    let walSeen = QueueSignal()
 
     init(
         _ queues: any ReplayQueues,
@@ -124,8 +126,9 @@ final class RegionReplay: Sendable {
         defer { withExtendedLifetime(claim) {} }
         queues.board.show(status, of: region)
         defer { queues.board.show(nil, of: region) }
-        // Run the liveness probes in a child task, which is cancelled when this function returns.
+        // Run the liveness probes and the comparison in child tasks, which are cancelled when this function returns.
         async let _: Void? = probes?.run()
+        async let _: Void = RowComparison.run(self)
         var progress = Progress(pace: CongestionControl(.standard))
         while !isEnding {
             let version = queues.signal.version(of: region)
@@ -197,7 +200,9 @@ final class RegionReplay: Sendable {
             progress.busySince = nil
             clearStoreError()
         }
+        probes?.areHeartbeats.withLock { $0 = snapshot.wal == nil }
         if let wal = snapshot.wal {
+            walSeen.end()
             // A log without a head is being reset. That blocks all writes, so take part in it even if the replay is
             // paused.
             guard let head = wal.head else { return try await claimDatabase(for: wal, snapshot) }

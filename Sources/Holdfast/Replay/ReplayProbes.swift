@@ -4,7 +4,7 @@ internal import ReplayStore
 
 /// Periodically probes the liveness of one region while no batches are being delivered.
 ///
-/// Each response counts as a heartbeat. The first one after an outage also cancels a send that began during the outage.
+/// A response counts as a heartbeat. The first one after an outage also cancels a send that began during the outage.
 final class ReplayProbes: Sendable {
     private struct State: Sendable {
         /// When the region last responded to a probe or received a batch; nil before the first time.
@@ -13,6 +13,8 @@ final class ReplayProbes: Sendable {
         var hasFailed = false
     }
 
+    /// False under write-ahead replication, where only a response from the database shows that a region is alive.
+    let areHeartbeats = Lock(true)
     private let queues: any ReplayQueues
     private let region: RegionID
     private let probe: @Sendable () async throws -> Void
@@ -92,7 +94,7 @@ final class ReplayProbes: Sendable {
             return failed()
         }
         let isBack = heard()
-        await queues.heard(from: region)
+        if areHeartbeats.withLock({ $0 }) { await queues.heard(from: region) } else { queues.heartbeats.wake(region) }
         if isBack { returns.wake(region) }
     }
 }

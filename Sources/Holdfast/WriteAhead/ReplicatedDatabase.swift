@@ -28,14 +28,27 @@ public final class ReplicatedDatabase: Sendable {
     /// The result must depend only on the write and on the rows of the database: do not use a clock, random numbers or
     /// sequences. The write's `timestamp` is the same in all regions. The function can run several times for one
     /// request and be rolled back, so it must have no effect outside the database. In the primary, an error refuses the
-    /// request. Elsewhere, the write is retried until it succeeds.
+    /// request, unless it is transient. Elsewhere, the write is retried until it succeeds.
     public typealias Change = @Sendable (_ write: OutstandingWrite) async throws -> Void
+
+    /// The outcome of a request that has taken effect.
+    public struct Confirmation: Sendable, Hashable {
+        /// A log index to pass to ``ReplicatedDatabase/wait(for:timeoutMilliseconds:)``.
+        public let index: UInt64
+        /// What your function returned; nil too if this region applied the write with a function without results.
+        public let result: [UInt8]?
+        /// Whether the request had taken effect before this call; concurrent calls with one ID can all get false.
+        public let isRepeated: Bool
+    }
 
     /// The statements that create Holdfast's tables; they run automatically if a table is missing.
     public static let schema = WALConnection.schema
 
-    private let connection: WALConnection
-    private let writer: WALWriter
+    /// How long a secondary waits for its connection to look up a request, before it refers the client to the primary.
+    private static let lookupMilliseconds: Int64 = 1000
+
+    let connection: WALConnection
+    let writer: WALWriter
     private let service: RegionService
 
     /// Creates the replicated database of the region that hosts the store, which is `local` in its configuration.
@@ -47,14 +60,24 @@ public final class ReplicatedDatabase: Sendable {
     ///     connection, which nothing but `change` shares, because Holdfast sends BEGIN and COMMIT through it.
     ///   - readmits: Whether to readmit a demoted region automatically once it responds again and has caught up.
     ///   - change: Applies a write.
-    public init(
+    public convenience init(
         _ controller: RegionFailoverController,
         sinks: [RegionID: any ReplayTarget],
         connection: @escaping RegionService.Query,
         readmits: Bool = true,
         change: @escaping Change
     ) {
-        self.connection = WALConnection(controller.configuration.local, connection, change)
+        self.init(controller, sinks: sinks, backend: Backend(connection, withoutResults: change), readmits: readmits)
+    }
+
+    /// Creates the database of the region that hosts the store, with the results and settings of a ``Backend``.
+    public init(
+        _ controller: RegionFailoverController,
+        sinks: [RegionID: any ReplayTarget],
+        backend: Backend,
+        readmits: Bool = true
+    ) {
+        self.connection = WALConnection(controller.configuration.local, backend)
         writer = WALWriter(self.connection, LocalLink(controller), controller.store.options.logger)
         service = RegionService(controller, sinks: sinks, worker: writer, readmits: readmits)
     }
@@ -67,14 +90,24 @@ public final class ReplicatedDatabase: Sendable {
     ///   - connection: Runs a statement on the dedicated connection, as in the other initialiser.
     ///   - logger: Receives a message when the controller or the database fails.
     ///   - change: Applies a write.
-    public init(
+    public convenience init(
         _ region: RegionID,
         controller: some ControllerLink,
         connection: @escaping RegionService.Query,
         logger: Logger = Logger(label: "holdfast"),
         change: @escaping Change
     ) {
-        self.connection = WALConnection(region, connection, change)
+        self.init(region, controller: controller, backend: Backend(connection, withoutResults: change), logger: logger)
+    }
+
+    /// Creates the database of a region whose controller is elsewhere, with the results and settings of a ``Backend``.
+    public init(
+        _ region: RegionID,
+        controller: some ControllerLink,
+        backend: Backend,
+        logger: Logger = Logger(label: "holdfast")
+    ) {
+        self.connection = WALConnection(region, backend)
         writer = WALWriter(self.connection, controller, logger)
         service = RegionService(region, worker: writer, logger: logger) { request in
             do {
@@ -95,6 +128,11 @@ public final class ReplicatedDatabase: Sendable {
     /// The value can be outdated. Use it to redirect clients.
     public var lead: Lead? { service.lead }
 
+    /// Why this region's database cannot commit; nil while it can.
+    ///
+    /// Meanwhile the process sends no heartbeats, so its region is not promoted, and is replaced if it is the primary.
+    public var databaseFailure: String? { connection.health.failure }
+
     /// Applies a client's request in the primary, and replicates it.
     ///
     /// On return, the write is durable in the store and committed in this region's database. The call is idempotent: a
@@ -105,7 +143,8 @@ public final class ReplicatedDatabase: Sendable {
     ///   - request: The idempotency key that the client has chosen: 1 to 255 bytes, unique among all requests.
     ///   - key: The key of the write; at most ``OutstandingWrite/keySizeMax`` bytes.
     ///   - value: All that your function needs to make the change; at most ``OutstandingWrite/valueSizeMax`` bytes.
-    ///   - timeoutMilliseconds: How long to wait during a failover, a backlog or an outage of the store.
+    ///   - timeoutMilliseconds: How long to wait during a failover, a backlog, an outage of the store, or transient
+    ///     errors of the database.
     /// - Returns: A log index to pass to ``wait(for:timeoutMilliseconds:)``.
     /// - Throws: The error of your function or of a deferred constraint. The request is then rolled back, and an
     ///   earlier call with the same ID that has timed out cannot commit later either. ``HoldfastError`` with `tooLarge`
@@ -119,7 +158,33 @@ public final class ReplicatedDatabase: Sendable {
         value: some Sequence<UInt8>,
         timeoutMilliseconds: Int64 = 10_000
     ) async throws -> UInt64 {
-        let write = NewWrite.put(Array(key.utf8), Array(value))
+        try await commit(request, .put(Array(key.utf8), Array(value)), timeoutMilliseconds).index
+    }
+
+    /// Submits a request like ``submit(request:key:value:timeoutMilliseconds:)``, and returns its result too.
+    ///
+    /// A repeated request gets the same result, from the primary or from any other region that has applied it.
+    @discardableResult
+    public func execute(
+        request: String,
+        key: String,
+        value: some Sequence<UInt8>,
+        timeoutMilliseconds: Int64 = 10_000
+    ) async throws -> Confirmation {
+        do {
+            return try await commit(request, .put(Array(key.utf8), Array(value)), timeoutMilliseconds)
+        } catch let error as HoldfastError where error.code == .notLeader {
+            // A database commits only what is in the log, so a request that it knows is durable.
+            let lookup = try? await SystemTime().run(within: Self.lookupMilliseconds) { [connection] in
+                try await connection.confirmation(of: request)
+            }
+            guard case let confirmation?? = lookup else { throw error }
+            return confirmation
+        }
+    }
+
+    private func commit(_ request: String, _ write: NewWrite, _ timeoutMilliseconds: Int64) async throws -> Confirmation
+    {
         try RequestTable.check(request)
         try OutstandingWrite.checkSizes(key: write.key, value: write.value)
         // Cap the timeout at one day, so that computing a deadline from it cannot overflow.
@@ -141,11 +206,12 @@ public final class ReplicatedDatabase: Sendable {
 
     /// Handles a message that the store has sent to this region's target: log entries, or a check of the database.
     ///
-    /// A message can be up to 32 MiB long. Accept messages only from your own store.
+    /// A message can be up to 32 MiB long. Accept messages only from your own store. Once the entries are being
+    /// applied, cancelling the task has no effect. For HTTP, ``respond(to:)`` calls this and chooses the status.
     ///
     /// - Returns: The body of the response, whose status must be 200.
     /// - Throws: The errors of the connection, and ``HoldfastError`` for a malformed message or a write that failed.
-    ///   Nothing has changed then. Respond with status 500 and the error's text, which the store shows to operators.
+    ///   That write has had no effect. Respond with status 500 and the error's text, which operators see.
     public func receive(_ message: some Sequence<UInt8>) async throws -> [UInt8] {
         let message = Array(message)
         // `HTTPSink` probes a region with an empty body.

@@ -32,6 +32,16 @@ extension WALCommand {
             guard log == wal.id, wal.head == nil, !wal.isStale else { return .events([]) }
             wal.cursors[region] = cursor
             return .events(try transaction.continueReset(wal, now: now))
+        case .verify:
+            var report = try transaction.comparisonReport()
+            report.requested &+= 1
+            try transaction.store(report)
+            return .count(report.requested, isLast: true)
+        case .compared(var report):
+            // Keep a request that has arrived since the comparison read the report.
+            report.requested = try transaction.comparisonReport().requested
+            try transaction.store(report)
+            return .done
         case .report(let region, let report):
             return .events(try transaction.record(report, of: region, in: wal, now: now, version: version))
         }

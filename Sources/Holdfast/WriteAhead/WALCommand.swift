@@ -23,6 +23,10 @@ package enum WALCommand: Sendable, Hashable {
     case claimed(RegionID, log: UInt64, DatabaseCursor)
     /// Records a database's response to a probe or a batch.
     case report(RegionID, Report)
+    /// Requests a whole pass of the comparison of rows; the outcome is the number of the request.
+    case verify
+    /// Stores the findings and the progress of the comparison.
+    case compared(ComparisonReport)
 
     /// The preconditions of an append to the write-ahead log, and the head and fence that result from it.
     package struct Append: Sendable, Hashable {

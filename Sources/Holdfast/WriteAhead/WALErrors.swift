@@ -7,11 +7,35 @@ package import ReplayStore
 /// ``ReplicatedDatabase`` refuses the request with it, as it does with an error of your own function. On PostgreSQL you
 /// get your driver's error instead.
 public struct DeferredConstraintViolation: Error, Sendable, Hashable, CustomStringConvertible {
-    /// The table with the row that references a missing one.
+    /// The table with the row that references a missing one; empty if the write has dropped the parent table.
     public let table: String
 
     /// A human-readable message.
-    public var description: String { "FOREIGN KEY constraint failed in the table \(table)" }
+    public var description: String {
+        "FOREIGN KEY constraint failed " + (table.isEmpty ? "for a table that was dropped" : "in the table \(table)")
+    }
+}
+
+/// The error for a write that drops a SQLite table, and so deletes or detaches the rows that reference it.
+///
+/// SQLite's usual table rebuild does that, because it ignores `PRAGMA foreign_keys = OFF` inside a transaction.
+/// ``ReplicatedDatabase`` refuses such a request.
+public struct CascadingDrop: Error, Sendable, Hashable, CustomStringConvertible {
+    /// The table that the write drops.
+    public let table: String
+    /// The table whose foreign key has an `ON DELETE` action.
+    public let child: String
+    /// The number of its rows that would be affected.
+    public let rows: Int
+
+    /// A human-readable message.
+    public var description: String {
+        """
+        Dropping the table \(table) would delete or detach \(rows) rows of \(child), because SQLite ignores PRAGMA \
+        foreign_keys inside a transaction. Nothing was changed. Save and restore those rows in the same write, or \
+        delete them in an earlier one. See 'Schema migrations' in Documentation/Applications.md.
+        """
+    }
 }
 
 extension HoldfastError {
@@ -168,6 +192,24 @@ extension HoldfastError {
                 "Region '\(region)' could not apply the entry at index \(entry.position.index), and has rolled back "
                 + "the batch. The store will send it again. The error was: \(cause)",
             region: region
+        )
+    }
+
+    static func cannotCommit(in region: RegionID, _ cause: String) -> Self {
+        Self(
+            code: .overloaded,
+            message: "The database of region '\(region)' cannot commit, so the region sends no heartbeats. It resumes "
+                + "when the database works again. The error was: \(cause)",
+            region: region
+        )
+    }
+
+    static func resultTooLarge(_ bytes: Int) -> Self {
+        .tooLarge(
+            "The result of a write has at most \(ReplicatedDatabase.Backend.resultSizeMax) bytes; this one has \(bytes). "
+                + "The request was rolled back. Store the data in a table, and return its key.",
+            index: nil,
+            limit: "resultSizeMax"
         )
     }
 

@@ -21,6 +21,10 @@ struct WALDelivery: Sendable {
     var region: RegionID
     var log: UInt64
     var content: Content
+    /// Asks the primary for a sample of its rows.
+    var scan: RowScan?
+    /// The primary's sample, which the database computes too when it reaches the sample's position.
+    var check: RowSample?
 
     init(to region: RegionID, log: UInt64, _ content: Content) {
         (self.region, self.log, self.content) = (region, log, content)
@@ -37,11 +41,20 @@ struct WALDelivery: Sendable {
             }
             return (try members.required("region"), try members.required("log"), content)
         }
+        (scan, check) = try message.read { (members) throws(JSONError) in
+            (
+                try members.optional("scan", JSONFields.self).map(RowScan.init(_:)),
+                try members.optional("check", JSONFields.self).map(RowSample.init(_:))
+            )
+        }
         if case .writes(let writes) = message.content { content = .entries(try writes.map(WALEntry.init)) }
     }
 
     var encoded: [UInt8] {
-        var message = ControlMessage("replicate", ["region": region, "log": log])
+        var message = ControlMessage(
+            "replicate",
+            ["region": region, "log": log, "scan": scan?.fields, "check": check?.fields]
+        )
         switch content {
         case .read: break
         case .claim(let old, let deployment):
@@ -63,18 +76,27 @@ struct WALResponse: Sendable {
     var cursor: DatabaseCursor
     /// Whether the database follows the sender's log, and has everything that was sent.
     var fits: Bool
+    /// The database engine; nil if the region takes no part in the comparison of rows, as earlier releases do not.
+    var engine: String?
+    var sample: RowSample?
+    /// Whether statements of the application may have committed by themselves, so that the rows need a comparison.
+    var hasLostTransaction = false
 
     init(_ cursor: DatabaseCursor, fits: Bool) { (self.cursor, self.fits) = (cursor, fits) }
 
     init(decoding bytes: [UInt8]) throws(RegionUnavailable) {
         do throws(HoldfastError) {
-            (cursor, fits) = try ControlMessage(decoding: bytes[...]).read { (members) throws(JSONError) in
+            self = try ControlMessage(decoding: bytes[...]).read { (members) throws(JSONError) in
                 let cursor = DatabaseCursor(
                     deployment: try members.required("deployment"),
                     log: try members.required("log"),
                     position: try members.required("position")
                 )
-                return (cursor, try members.required("fits"))
+                var response = WALResponse(cursor, fits: try members.required("fits"))
+                response.engine = try members.optional("engine")
+                response.sample = try members.optional("sample", JSONFields.self).map(RowSample.init(_:))
+                response.hasLostTransaction = try members.optional("lostTransaction") ?? false
+                return response
             }
         } catch {
             throw RegionUnavailable("the route must respond with the bytes that ReplicatedDatabase.receive returns")
@@ -84,6 +106,7 @@ struct WALResponse: Sendable {
     var encoded: [UInt8] {
         let members: JSONFields = [
             "deployment": cursor.deployment, "log": cursor.log, "position": cursor.position, "fits": fits,
+            "engine": engine, "sample": sample?.fields, "lostTransaction": hasLostTransaction ? true : nil,
         ]
         return ControlMessage("ok", members).linked
     }

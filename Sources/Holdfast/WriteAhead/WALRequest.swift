@@ -4,13 +4,19 @@ internal import ReplayStore
 
 /// A client's request, shared between the task that submitted it and the ``WALWriter``.
 final class WALRequest: Sendable {
+    typealias Outcome = Result<ReplicatedDatabase.Confirmation, any Error>
+
     private struct State: Sendable {
-        var result: Result<UInt64, any Error>?
+        var result: Outcome?
         /// How many transactions have included the request; any of them may have reached the log.
         var attempts = 0
         var isAbandoned = false
         var abortError: (any Error)?
+        var wasApplied = false
+        var backoff: (error: any Error, milliseconds: Int64, until: Int64)?
     }
+
+    private static let backoffMilliseconds: ClosedRange<Int64> = 10...1000
 
     let id: String
     let write: NewWrite
@@ -28,6 +34,26 @@ final class WALRequest: Sendable {
         set { state.withLock { $0.abortError = newValue } }
     }
 
+    /// Whether an attempt has applied the request, so that finding its ID later does not make it a repeated one.
+    var wasApplied: Bool {
+        get { state.withLock { $0.wasApplied } }
+        set { state.withLock { $0.wasApplied = newValue } }
+    }
+
+    /// The last transient error of the request.
+    var transientError: (any Error)? { state.withLock { $0.backoff?.error } }
+    /// The time before which the request is not attempted again.
+    var dueAt: Int64 { state.withLock { $0.backoff?.until } ?? 0 }
+
+    /// Starts an exponential backoff after a transient error, during which other requests go ahead.
+    func postpone(after error: any Error) {
+        let range = Self.backoffMilliseconds
+        state.withLock { state in
+            let milliseconds = state.backoff.map { min(2 * $0.milliseconds, range.upperBound) } ?? range.lowerBound
+            state.backoff = (error, milliseconds, System.elapsedMilliseconds + milliseconds)
+        }
+    }
+
     /// Records that a transaction includes the request; false if its submitter has stopped waiting, in which case the
     /// transaction must leave it out.
     func beginAttempt() -> Bool {
@@ -37,13 +63,13 @@ final class WALRequest: Sendable {
         }
     }
 
-    func finish(_ result: Result<UInt64, any Error>) {
+    func finish(_ result: Outcome) {
         state.withLock { $0.result = result }
         finished.end()
     }
 
     /// Waits for the result; nil on a timeout or cancellation, after which no further attempt starts.
-    func result(within milliseconds: Int64) async -> Result<UInt64, any Error>? {
+    func result(within milliseconds: Int64) async -> Outcome? {
         await finished.wait(for: nil, after: 0, atMost: milliseconds)
         return state.withLock { state in
             state.isAbandoned = true

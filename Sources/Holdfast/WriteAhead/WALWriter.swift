@@ -8,18 +8,21 @@ internal import ReplayStore
 ///
 /// All requests that arrive during one round trip to the store share the next database transaction and append.
 final class WALWriter: RegionWorker {
-    /// The outcome of each request of a transaction, by the bytes of its ID.
-    private typealias Results = [[UInt8]: Result<UInt64, any Error>]
+    /// The outcome of each request of a transaction, by the bytes of its ID; a postponed request has none.
+    private typealias Results = [[UInt8]: WALRequest.Outcome]
 
     /// The state that the writer's loop keeps from one transaction to the next.
     private struct Progress {
         /// Whether the store is known to use write-ahead replication.
         var isStarted = false
         var fence: UInt64 = 0
-        /// The maximum number of requests per transaction; reduced if a batch can never fit into a queue.
-        var requestsMax = 4096
+        /// The maximum number of requests per transaction.
+        ///
+        /// It is halved if a batch can never fit into a queue, and grows again with each commit.
+        var requestsMax = WALWriter.requestsMax
     }
 
+    private static let requestsMax = 4096
     /// The maximum total size of the writes in one transaction, in bytes; a larger write gets a transaction of its own.
     private static let bytesMax = 4 << 20
     private static let retryMilliseconds: Int64 = 100
@@ -30,7 +33,7 @@ final class WALWriter: RegionWorker {
     private let connection: WALConnection
     private let link: any ControllerLink
     private let logger: Logger
-    private let waiting = Lock<[WALRequest]>([])
+    let waiting = Lock<[WALRequest]>([])
     private let outage = LogThrottle()
 
     init(_ connection: WALConnection, _ link: any ControllerLink, _ logger: Logger) {
@@ -42,19 +45,30 @@ final class WALWriter: RegionWorker {
     /// Always true: a request is in the log before it is confirmed, so a switchover has nothing to wait for.
     func isDrained() -> Bool { true }
 
+    func leaseWhileUnfit() async throws -> Lease? {
+        guard let failure = connection.health.failure else { return nil }
+        // Keep track of the primary, so that clients are sent to the successor instead of waiting here.
+        guard let lead = try? await link.lead(), lead.region != region else {
+            throw HoldfastError.cannotCommit(in: region, failure)
+        }
+        fail(waiting.withLock { exchange(&$0, with: []) }, .notPrimary(region, lead), refusedAttempts: 0)
+        return Lease(lead: lead, validMilliseconds: 0, againMilliseconds: 250, closing: nil, asksDrained: false)
+    }
+
     /// Queues a request, and waits for its outcome.
-    func submit(_ request: WALRequest, within milliseconds: Int64) async throws -> UInt64 {
+    func submit(_ request: WALRequest, within milliseconds: Int64) async throws -> ReplicatedDatabase.Confirmation {
         waiting.withLock { $0.append(request) }
         stop.wakeUps.wake(region)
         if let result = await request.result(within: milliseconds) { return try result.get() }
         let cause =
-            failure.withLock { $0.map { "\($0)" } }
+            (failure.withLock { $0 } ?? request.transientError).map { "\($0)" }
             ?? (Task.isCancelled ? "its task was cancelled" : "the database or the store has not responded in time")
         guard request.attempts > 0 else { throw HoldfastError.notAttempted(in: region, cause) }
         throw HoldfastError.unconfirmed(primary: nil, cause)
     }
 
     func work() async {
+        async let _: Void = DatabaseMonitor(connection: connection, logger: logger).run()
         var progress = Progress()
         defer {
             for request in waiting.withLock({ exchange(&$0, with: []) }) {
@@ -74,11 +88,12 @@ final class WALWriter: RegionWorker {
                 }
                 batch = takeBatch(progress.requestsMax)
                 if !batch.isEmpty { try await commit(batch, fence: &progress.fence) }
+                progress.requestsMax = min(progress.requestsMax + progress.requestsMax / 8 + 1, Self.requestsMax)
                 failure.withLock { $0 = nil }
                 if outage.end() { logger.notice("Writes reach the write-ahead log again") }
                 guard batch.isEmpty else { continue }
                 if isLast { return }
-                await stop.wakeUps.wait(for: nil, after: version)
+                await waitForRequests(after: version)
             } catch {
                 failure.withLock { $0 = error }
                 if isLast, batch.isEmpty { return }
@@ -88,18 +103,26 @@ final class WALWriter: RegionWorker {
     }
 
     private func takeBatch(_ requestsMax: Int) -> [WALRequest] {
-        waiting.withLock { waiting in
-            var bytes = 0
-            let count = waiting.prefix(requestsMax).prefix { request in
+        let now = System.elapsedMilliseconds
+        return waiting.withLock { waiting in
+            var (batch, bytes): ([WALRequest], Int) = ([], 0)
+            waiting = waiting.filter { request in
+                guard batch.count < requestsMax, request.dueAt <= now else { return true }
                 bytes += request.write.rawBytes
-                return bytes <= Self.bytesMax
-            }.count
-            let batch = waiting.prefix(max(1, count))
-            waiting.removeFirst(batch.count)
-            // Keep the loop awake: if every caller in this batch has given up, more requests may still be waiting.
-            if !waiting.isEmpty { stop.wakeUps.wake(region) }
-            return batch.filter { $0.beginAttempt() }
+                guard batch.isEmpty || bytes <= Self.bytesMax else { return true }
+                if request.beginAttempt() { batch.append(request) }
+                return false
+            }
+            return batch
         }
+    }
+
+    /// Returns when a request arrives, or the backoff of a postponed one ends.
+    private func waitForRequests(after version: UInt64) async {
+        guard let due = waiting.withLock({ $0.map(\.dueAt).min() }) else {
+            return await stop.wakeUps.wait(for: nil, after: version)
+        }
+        await stop.wakeUps.wait(for: nil, after: version, atMost: due - System.elapsedMilliseconds)
     }
 
     // MARK: One transaction
@@ -108,8 +131,9 @@ final class WALWriter: RegionWorker {
     private func commit(_ batch: [WALRequest], fence: inout UInt64) async throws {
         let results = try await connection.transaction { transaction in
             let start = transaction.cursor
-            let (entries, results) = try await apply(batch, in: &transaction)
-            try await transaction.record(entries)
+            let (applied, results) = try await apply(batch, in: &transaction)
+            let entries = applied.map(\.entry)
+            try await transaction.save(applied)
             // Append even if there are no entries. If the store accepts the append, that proves that this region was
             // the primary and had the latest state when it found the batch's duplicates and rejections.
             var append = WALCommand.Append(
@@ -134,39 +158,59 @@ final class WALWriter: RegionWorker {
             }
             return results
         }
+        var postponed: [WALRequest] = []
         for request in batch {
-            if let result = results[Array(request.id.utf8)] { request.finish(result) }
+            if let result = results[Array(request.id.utf8)] {
+                request.finish(result)
+            } else {
+                postponed.append(request)
+            }
         }
+        if !postponed.isEmpty { requeue(postponed) }
     }
 
     private func apply(_ batch: [WALRequest], in transaction: inout WALTransaction) async throws
-        -> (entries: [WALEntry], results: Results)
+        -> (applied: [AppliedEntry], results: Results)
     {
-        let (known, start) = (try await transaction.known(among: batch.map(\.id)), transaction.cursor.position.index)
-        var (entries, results): ([WALEntry], Results) = ([], [:])
+        let known = try await connection.confirmations(of: batch.map(\.id), at: transaction.cursor.position.index)
+        var (applied, results): ([AppliedEntry], Results) = ([], [:])
         for request in batch {
             // Use the ID's bytes as the key: `String` treats two Unicode encodings of an accented letter as equal, but
             // the databases compare bytes.
             let id = Array(request.id.utf8)
             guard results[id] == nil else { continue }
-            if known.contains(id) {
-                results[id] = .success(start)
-            } else if let error = request.abortError {
-                results[id] = .failure(error)
-            } else {
-                let entry = WALEntry(request.write, request: request.id, origin: region, after: transaction.cursor)
-                do {
-                    results[id] = try await transaction.apply(entry).map { .failure($0) }
-                } catch let aborted as WALTransaction.Aborted {
-                    request.abortError = aborted.cause
-                    throw aborted
-                }
-                guard results[id] == nil else { continue }
-                results[id] = .success(entry.position.index)
-                entries.append(entry)
+            if let found = known[id] {
+                results[id] = .success(.init(index: found.index, result: found.result, isRepeated: !request.wasApplied))
+                continue
+            }
+            switch try await apply(request, in: &transaction) {
+            case .applied(let one):
+                request.wasApplied = true
+                results[id] = .success(.init(index: one.entry.position.index, result: one.result, isRepeated: false))
+                applied.append(one)
+            case .rejected(let error): results[id] = .failure(error)
+            case .postponed(let error): request.postpone(after: error)
             }
         }
-        return (entries, results)
+        return (applied, results)
+    }
+
+    private func apply(_ request: WALRequest, in transaction: inout WALTransaction) async throws
+        -> WALTransaction.Outcome
+    {
+        if let error = request.abortError { return .rejected(error) }
+        let entry = WALEntry(request.write, request: request.id, origin: region, after: transaction.cursor)
+        do {
+            return try await transaction.apply(entry, isNew: true)
+        } catch let aborted as WALTransaction.Aborted {
+            switch (aborted.kind, (request.transientError as? WALTransaction.Aborted)?.kind) {
+            case (.rejected, _): request.abortError = aborted.cause
+            // The function probably ends the transaction itself, so each further attempt would commit its changes again.
+            case (.unnoticed, .unnoticed): request.abortError = HoldfastError.unconfirmed(primary: nil, "\(aborted)")
+            default: request.postpone(after: aborted)
+            }
+            throw aborted
+        }
     }
 
     // MARK: Failures
@@ -179,7 +223,9 @@ final class WALWriter: RegionWorker {
             return requeue(batch)
         }
         if let refusal, !batch.isEmpty, [.staleEpoch, .full, .tooLarge].contains(refusal.code) {
-            return fail(batch, refusal)
+            // If the batches were halved, this is the request that did not fit.
+            progress.requestsMax = Self.requestsMax
+            return fail(batch, refusal, refusedAttempts: 1)
         }
         requeue(batch)
         if error is WALTransaction.Aborted || refusal?.code == .staleToken { return }
@@ -205,13 +251,13 @@ final class WALWriter: RegionWorker {
 
     private func requeue(_ batch: [WALRequest]) { waiting.withLock { $0 = (batch + $0).filter { !$0.isAbandoned } } }
 
-    private func fail(_ batch: [WALRequest], _ refusal: HoldfastError) {
+    private func fail(_ batch: [WALRequest], _ refusal: HoldfastError, refusedAttempts: Int) {
         let primary = refusal.code == .staleEpoch ? refusal.region : nil
         let error = primary.map { HoldfastError(code: .notLeader, message: refusal.message, region: $0) } ?? refusal
         for request in batch {
-            // The store has refused this attempt, but it may have accepted an earlier attempt of the same request,
-            // whose outcome is then unknown.
-            request.finish(.failure(request.attempts == 1 ? error : .unconfirmed(primary: primary, refusal.message)))
+            // The store may have accepted an earlier attempt of the same request, whose outcome is then unknown.
+            let isCertain = request.attempts <= refusedAttempts
+            request.finish(.failure(isCertain ? error : .unconfirmed(primary: primary, refusal.message)))
         }
     }
 }

@@ -93,6 +93,9 @@ extension ReplicatedQueues: ControlTarget {
         case .wal(.stop):
             let (lack, version) = ("write-ahead replication cannot be stopped", FailoverCommand.walStopVersion)
             try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: version)
+        case .wal(.verify):
+            let (lack, version) = ("the databases cannot be compared", FailoverCommand.rowComparisonVersion)
+            try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: version)
         case .wal:
             let lack = "there is no write-ahead replication"
             try await controller.requireNewRules(for: "writeAhead", of: nil, lack, version: FailoverCommand.walVersion)

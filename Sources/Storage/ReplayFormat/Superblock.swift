@@ -34,6 +34,8 @@ package struct Superblock: Sendable, Hashable {
     package var journal: JournalMetadata?
     /// The newest writes relayed from the regions' outboxes; nil until a `RegionService` relays a write.
     package var outbox: OutboxRecord?
+    /// The encoded ``ComparisonReport``; it is decoded on demand, because every read of the store loads the superblock.
+    package var comparison: [UInt8]?
 
     package static let currentVersion: UInt32 = 1
     /// The feature bit of a store with a journal: a program that ignored the journal would miss committed changes.
@@ -74,9 +76,9 @@ package struct Superblock: Sendable, Hashable {
     /// The names of the rows.
     ///
     /// ``Name/incomplete`` exists only during a load, and ``Name/backup`` only in a backup. Not every store has
-    /// ``Name/clock``, ``Name/journal`` and ``Name/outbox``.
+    /// ``Name/clock``, ``Name/journal``, ``Name/outbox`` and ``Name/comparison``.
     package enum Name: String, CaseIterable, Sendable {
-        case format, store, mode, queues, incomplete, backup, clock, journal, outbox
+        case format, store, mode, queues, incomplete, backup, clock, journal, outbox, comparison
     }
 
     /// The fields of each row, without checksums, by name.
@@ -98,6 +100,7 @@ package struct Superblock: Sendable, Hashable {
         if let clock { rows.append((.clock, clock.encoded())) }
         if let journal { rows.append((.journal, journal.encoded())) }
         if let outbox { rows.append((.outbox, outbox.encoded())) }
+        if let comparison { rows.append((.comparison, comparison)) }
         return rows
     }
 
@@ -135,6 +138,7 @@ package struct Superblock: Sendable, Hashable {
         journal = try fields(.journal).map { (fields) throws(FormatError) in try JournalMetadata(decoding: fields.span)
         }
         outbox = try fields(.outbox).map { (fields) throws(FormatError) in try OutboxRecord(decoding: fields.span) }
+        comparison = try fields(.comparison)
         guard (incompatibleFeatures & Self.journalFeature != 0) == (journal?.id != nil) else {
             throw FormatError("the rows 'format' and 'journal' do not agree whether there is a journal")
         }

@@ -1,5 +1,5 @@
 package import RegionFailover
-internal import ReplayFormat
+package import ReplayFormat
 package import ReplayStore
 
 /// The metrics of the regions and their queues, which the tool and the node both report.
@@ -15,6 +15,8 @@ package struct QueueMetrics: Sendable {
     private typealias Samples = [([(String, String)], Exposition.Value)]
 
     package let queues: [QueueStatistics]
+    /// The findings of the comparison of rows; nil without write-ahead replication.
+    package let comparison: ComparisonReport?
     private let limits: TotalLimits
     /// The numbers of discarded and damaged entries of each queue, keyed by the queue's number.
     private let counts: [UInt32: LedgerCounts]
@@ -35,6 +37,7 @@ package struct QueueMetrics: Sendable {
         self.counts = counts
         queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
         limits = try view.totalLimits()
+        comparison = view.superblock.hasWAL ? try view.superblock.comparisonReport() : nil
     }
 
     /// Adds every library metric that can be computed from the stored state.
@@ -56,6 +59,26 @@ package struct QueueMetrics: Sendable {
                 }
             exposition.add(name.rawValue, kind, help: help, samples)
         }
+        if let comparison { add(comparison, to: &exposition) }
+    }
+
+    private func add(_ report: ComparisonReport, to exposition: inout Exposition) {
+        let differences: Samples = queues.flatMap { queue -> Samples in
+            let region = ("region", queue.region.rawValue)
+            let places = Set(report.differences.filter { $0.region == queue.region }.map { [$0.table, $0.range] })
+            guard !places.isEmpty else { return [([region], .whole(0))] }
+            return places.sorted { $0.lexicographicallyPrecedes($1) }.map {
+                ([region, ("table", printable($0[0])), ("range", printable($0[1]))], .whole(1))
+            }
+        }
+        let help = "1 while the region's rows differ from those of other regions."
+        exposition.add(ComparisonReport.metricName, .gauge, help: help, differences)
+        exposition.add(
+            "holdfast_rows_compared",
+            .gauge,
+            help: "1 while the region takes part in the comparison of rows, and has been through a whole pass.",
+            queues.map { ([("region", $0.region.rawValue)], .whole(report.gap(of: $0.region) == nil ? 1 : 0)) }
+        )
     }
 
     /// The lost entries of a queue for each reason; their sum is the counter `lost` of the region's row.

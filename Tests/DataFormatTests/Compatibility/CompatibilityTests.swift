@@ -66,6 +66,11 @@ private enum Kept {
         await controller.close()
     }
 
+    @Test("an old store keeps the findings of the comparison") func comparison() throws {
+        try Fixture(name: "wal-compared").copy(to: path)
+        #expect(try StoreReader.open(path).withSnapshot { $0.superblock }.comparisonReport() == WALTargets.findings)
+    }
+
     @Test("an old store continues its write-ahead log, and remembers its outboxes") func wal() async throws {
         try Fixture(name: "wal").copy(to: path)
         let controller = try await RegionFailoverController.open(at: path, options: .testing())
@@ -98,7 +103,8 @@ private enum Kept {
     )
     func writes(fixture: Fixture) throws {
         // A store with a write-ahead log takes no plain appends.
-        guard Kept.refused[fixture.name] == nil, Kept.readOnly[fixture.name] == nil, fixture.name != "wal" else {
+        guard Kept.refused[fixture.name] == nil, Kept.readOnly[fixture.name] == nil, !fixture.name.hasPrefix("wal")
+        else {
             return
         }
         try fixture.copy(to: path)

@@ -352,6 +352,10 @@ struct FixtureMaker {
         _ = try await LocalLink(controller).append(append, [entry])
         await controller.close()
         try keep("wal", directory.appending("wal"))
+        let reopened = try await open("wal")
+        _ = try await reopened.execute(.wal(.compared(WALTargets.findings)))
+        await reopened.close()
+        try keep("wal-compared", directory.appending("wal"))
     }
 
     /// Writes a row for every kind of event.

@@ -5,7 +5,7 @@ import ReplayFormat
 
 /// The decoders of write-ahead replication, and of the store's record of outboxes.
 enum WALTargets {
-    static let all: [FuzzTarget] = [state, outbox, command, delivery]
+    static let all: [FuzzTarget] = [state, outbox, comparison, command, delivery]
 
     private static let cursor = DatabaseCursor(deployment: 1, log: 2, position: WALPosition(index: 3, tag: 4))
     private static let entry = WALEntry(.put("key", "value"), request: "request", origin: "us", after: cursor)
@@ -47,6 +47,29 @@ enum WALTargets {
         }
     )
 
+    static let findings: ComparisonReport = {
+        var report = ComparisonReport()
+        report.differences = [.init(region: "eu", others: ["ap", "us"], table: "t", range: "id > 1", isOutvoted: true)]
+        (report.uncompared, report.skipped, report.cursor) = (
+            ["sa": "why"], ["u": "why"], .init(table: "t", after: ["n1"])
+        )
+        report.lastPass = .init(finished: Timestamp(milliseconds: 1), rows: 2, missed: ["sa"])
+        return report
+    }()
+
+    private static let comparison = FuzzTarget(
+        name: "comparison",
+        allowance: 1 << 20,
+        seeds: { [findings.encoded()] },
+        decode: { input in
+            guard let report = try? ComparisonReport(decoding: input.span) else { return false }
+            guard try ComparisonReport(decoding: report.encoded().span) == report else {
+                throw Broken("it encodes to something else")
+            }
+            return true
+        }
+    )
+
     private static let command = LogTargets.commandTarget("wal-command") {
         let frames = LogFrame.build([entry.write], enqueuedAt: Timestamp(milliseconds: 1), level: 1)
         let append = WALCommand.Append(
@@ -60,6 +83,7 @@ enum WALTargets {
         let report = WALCommand.Report(log: 2, cursor: cursor, fits: true, through: .init(queue: 1, position: 2))
         let steps: [WALCommand] = [
             .reset(ifLog: 1, nonce: 2), .append(append, frames), .claimed("eu", log: 2, cursor), .report("eu", report),
+            .verify, .compared(findings),
         ]
         let appends: [FailoverCommand] = [
             .appendFromOutbox(["eu"], frames),
@@ -75,9 +99,11 @@ enum WALTargets {
             let contents: [WALDelivery.Content] = [
                 .read, .claim(replacing: 1, deployment: 2), .probe(cursor.position), .entries([entry, entry]),
             ]
-            return contents.map { WALDelivery(to: "eu", log: 2, $0).encoded } + [
-                WALResponse(cursor, fits: true).encoded
-            ]
+            var (sampled, response) = (WALDelivery(to: "eu", log: 2, .read), WALResponse(cursor, fits: true))
+            let range = RowSample.Range(table: "t", after: ["n1"], checksum: "1")
+            response.sample = RowSample(position: cursor.position, from: "t", excluded: ["u"], ranges: [range])
+            (sampled.scan, sampled.check) = (RowScan(cursor: findings.cursor, milliseconds: 1), response.sample)
+            return contents.map { WALDelivery(to: "eu", log: 2, $0).encoded } + [sampled.encoded, response.encoded]
         },
         decode: { input in
             guard let delivery = try? WALDelivery(decoding: input) else {

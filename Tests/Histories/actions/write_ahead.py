@@ -62,6 +62,13 @@ def stop_log(session: Session) -> None:
             session.world.detect_log()
 
 
+@action(Topic.WRITE_AHEAD, "holdfast replication verify", twists=ALONE, weight=0.5)
+def request_comparison(session: Session) -> None:
+    """These databases have no rows to compare, so the request stays in the store, through backups and restores."""
+    if session.world.has_log and offers("replication", "verify"):
+        session.run(session.action, within="0s")
+
+
 @action(Topic.WRITE_AHEAD, "rebuild the marked databases", twists=ALONE)
 def rebuild_databases(session: Session) -> None:
     world, receivers = session.world, session.deployment.receivers

@@ -141,7 +141,13 @@ import Testing
 
     @Test("R4: a request is confirmed only once the primary's database has it") func failedCommit() async throws {
         try await WALDeployment.run { d in
-            d.us.faults.withLock { ($0.isUnreachable, $0.failingStatement) = (true, "COMMIT") }
+            d.us.faults.withLock { faults in
+                faults.isUnreachable = true
+                faults.nextAppend = { message, link in
+                    d.us.faults.withLock { $0.failingStatement = "COMMIT" }
+                    return try await link(message)
+                }
+            }
             let seen = Lock<[String]?>(nil)
             let writing = Task {
                 try await d.us.submit("a")

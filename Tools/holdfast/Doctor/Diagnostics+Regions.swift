@@ -25,7 +25,9 @@ extension Diagnostics {
             }
             if problems.contains(.nearLimit) { explainLimit(queue, state) }
             if queue.region == longest?.region, queue.storedBytes > 0 { adviseFreeingSpace(queue, state) }
-            if problems.contains(.silent) || problems.contains(.awaitsReadmission) { explainRole(status, queue, state) }
+            if problems.contains(.silent) || problems.contains(.awaitsReadmission) {
+                explainRole(status, queue, state, errors[queue.region])
+            }
             guard results.count == before else { continue }
             let queued = counted(queue.entries, "entry", "entries")
             note(.ok, "region \(queue.region)", "\(status.role.rawValue), \(status.state.rawValue), \(queued) queued.")
@@ -53,11 +55,12 @@ extension Diagnostics {
         return "Run this command, and while it waits, restart the process that has the store open: \(command) --wait 1h"
     }
 
-    /// Reports a region whose database has diverged from the write-ahead log, or is holding up a reset of that log.
+    /// Reports a region whose database has diverged from the write-ahead log or from the others, or holds up a reset.
     ///
     /// Under write-ahead replication this replaces the check of the queue's loss counters.
     private mutating func checkDatabase(_ queue: QueueStatistics, _ state: StoreState) {
-        guard let problem = state.walProblem(of: queue, in: store) else { return }
+        guard let problem = state.walProblem(of: queue, in: store) ?? state.rowProblem(of: queue.region, in: store)
+        else { return }
         note(
             state.superblock.backedUp == nil ? .fail : .warn,
             "region \(queue.region)",
@@ -162,13 +165,22 @@ extension Diagnostics {
         // already reported that region.
         guard state.wal == nil || !queue.needsResync else { return }
         let waiting = counted(queue.entries, "entry waits", "entries wait")
-        if queue.attempts > 0 {
-            let times = counted(UInt64(queue.attempts), "time")
+        let times = counted(UInt64(queue.attempts), "time")
+        if queue.attempts > 0, let head = state.wal?.head {
+            // One failed attempt can be a deadlock or a lost connection.
+            note(
+                queue.attempts > 1 ? .fail : .warn,
+                "region \(queue.region)",
+                "The region is stuck after log index \(queue.acknowledgedIndex(head: head)): its next batch has failed "
+                    + "\(times), and \(waiting). "
+                    + (error.map { "The last error: \($0)." } ?? "The store's log has the error."),
+                "Fix the cause, such as a failed database or an older version of your program; the entry is retried until "
+                    + "it applies. If its rows differ, replace the database with a copy of a healthy one."
+            )
+        } else if queue.attempts > 0 {
             let remedy =
-                state.wal == nil
-                ? "Fix the receiver, or turn rejected writes into dead letters. "
-                    + advice("region replay", "--region \(queue.region) --attempts-max 5 --exhausted park", state)
-                : "Fix the cause, such as an older version of your program; the entry is retried until it applies."
+                "Fix the receiver, or turn rejected writes into dead letters. "
+                + advice("region replay", "--region \(queue.region) --attempts-max 5 --exhausted park", state)
             warn(
                 queue,
                 "The region has rejected the write at position \(queue.headPosition) \(times), and \(waiting).",
@@ -205,10 +217,22 @@ extension Diagnostics {
 
     // MARK: Roles
 
-    private mutating func explainRole(_ status: RegionStatus, _ queue: QueueStatistics, _ state: StoreState) {
+    private mutating func explainRole(
+        _ status: RegionStatus,
+        _ queue: QueueStatistics,
+        _ state: StoreState,
+        _ error: String?
+    ) {
         if status.awaitsReadmission, state.wal != nil, queue.needsResync { return }
         let message = "This region is \(status.role.rawValue) and \(status.state.rawValue)"
         guard status.awaitsReadmission else {
+            if state.wal != nil, let error {
+                return warn(
+                    queue,
+                    "\(message). The last error: \(error).",
+                    "Check the region's service and its database."
+                )
+            }
             let action = advice("region heartbeat", "--region \(status.region)", state)
             return warn(queue, "\(message).", "Wait until the region is reachable. \(action)")
         }

@@ -24,6 +24,10 @@ extension Replication {
         @OptionGroup private var named: RequiredRegion
         @Option(help: ArgumentHelp("How long the region may take to catch up (default 10s).", valueName: "duration"))
         var within: DurationArgument?
+        @Flag(
+            help: "Accept a database whose rows differ from the majority's, because you know that it is the right one."
+        )
+        var allowDifferent = false
         @OptionGroup var format: FormatOption
 
         private var region: RegionID { named.name }
@@ -41,6 +45,10 @@ extension Replication {
                     throw unfit("The log is being reset.")
                 }
                 if let problem = state.walProblem(of: queue, in: store) { throw unfit(problem.finding) }
+                let difference = state.rowProblem(of: region, in: store)?.finding
+                if let difference, state.comparison.outvoted.contains(region), !allowDifferent {
+                    throw unfit("\(difference) If this database is the right one, add --allow-different.")
+                }
                 guard status.state == .healthy || status.state == .recovering else {
                     throw unfit("It is \(status.state.rawValue), so the store cannot verify its database.")
                 }
@@ -50,6 +58,7 @@ extension Replication {
                     return try format.forObject.print([
                         Field("region", region), Field("fit", true, as: "fit to be copied", "yes"),
                         Field("index", applied, as: "has applied index"),
+                        Field("warning", difference).only(if: difference != nil),
                     ])
                 }
                 guard System.elapsedMilliseconds - start < Int64(clamping: within?.milliseconds ?? 10_000) else {

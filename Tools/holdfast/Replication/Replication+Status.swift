@@ -9,7 +9,8 @@ extension Replication {
             discussion: """
                 A database is 'ok' if it is consistent with the log, and 'needsResync' if it has diverged or cannot \
                 catch up. During a reset of the log, it is 'awaited' until it has responded, 'claimed' afterwards, or \
-                'skipped' if the reset proceeds without it.
+                'skipped' if the reset proceeds without it. Its rows are 'equal' or 'different' according to the \
+                continuous comparison of the databases, or 'notCompared'.
 
                 Example:
                   holdfast replication status ./store
@@ -25,19 +26,23 @@ extension Replication {
             let printer = ListPrinter(format.forList)
             var notes: [String] = []
             for (status, queue) in state.regions {
-                let problem = state.walProblem(of: queue, in: argument.store)
+                let problem =
+                    state.walProblem(of: queue, in: argument.store)
+                    ?? state.rowProblem(of: queue.region, in: argument.store)
                 if let problem { notes.append("\(queue.region): \(problem.finding) \(problem.action)") }
                 let acknowledged = wal.head.map(queue.acknowledgedIndex)
                 let index = wal.cursors[queue.region]?.position.index ?? (queue.needsResync ? nil : acknowledged)
-                try printer.row([
-                    Field("region", queue.region), Field("role", status.role.rawValue),
-                    Field("database", Self.word(for: queue, wal, state)), Field("index", index),
-                    Field("head", wal.head?.index), Field(json: "log", wal.id),
-                    Field(json: "deployment", wal.deployment), Field(json: "finding", problem?.finding).unlessNull,
-                    Field(json: "action", problem?.action).unlessNull,
-                ])
+                try printer.row(
+                    [
+                        Field("region", queue.region), Field("role", status.role.rawValue),
+                        Field("database", Self.word(for: queue, wal, state)), Field("index", index),
+                        Field("head", wal.head?.index), Field(json: "log", wal.id),
+                        Field(json: "deployment", wal.deployment), Field(json: "finding", problem?.finding).unlessNull,
+                        Field(json: "action", problem?.action).unlessNull,
+                    ] + state.comparison.fields(of: queue.region)
+                )
             }
-            try printer.end(empty: "The deployment has no region.", notes: notes)
+            try printer.end(empty: "The deployment has no region.", notes: notes + state.comparisonNotes)
         }
 
         private static func word(for queue: QueueStatistics, _ wal: WALState, _ state: StoreState) -> String {

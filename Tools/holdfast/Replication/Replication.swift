@@ -11,7 +11,7 @@ struct Replication: ParsableCommand {
               holdfast replication status ./store
               holdfast replication check-source ./store --region us-east-1
             """,
-        subcommands: [Status.self, CheckSource.self, Skip.self, Reset.self, Stop.self]
+        subcommands: [Status.self, Verify.self, CheckSource.self, Skip.self, Reset.self, Stop.self]
     )
 }
 

@@ -13,6 +13,8 @@ extension WALCommand {
         switch self {
         case .start(let nonce): bytes = [0] + [UInt8](bigEndian: nonce)
         case .stop: bytes = [6]
+        case .verify: bytes = [7]
+        case .compared(let report): bytes = [8] + report.encoded()
         case .reset(let expected, let nonce):
             bytes = [1]
             bytes.append(optional: expected) { $0.append(bigEndian: $1) }
@@ -75,6 +77,8 @@ extension WALCommand {
             )
             self = .report(region, report)
         case 6: self = .stop
+        case 7: self = .verify
+        case 8: self = .compared(try ComparisonReport(&reader))
         case let step: throw FormatError("the step \(step) of the write-ahead log is unknown")
         }
     }

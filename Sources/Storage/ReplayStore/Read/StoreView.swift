@@ -136,12 +136,15 @@ package struct StoreView: RowReader, ~Copyable {
 
     private static func readSuperblock(_ source: RowSource) throws(HoldfastError) -> Superblock {
         var rows: [Superblock.Name: [UInt8]] = [:]
-        for name in Superblock.Name.allCases {
+        for name in Superblock.Name.allCases where name != .comparison {
             rows[name] = try row(Key.text(name.rawValue), .superblock, source)
         }
-        return try format("The superblock") { () throws(FormatError) in
+        var superblock = try format("The superblock") { () throws(FormatError) in
             try Superblock { (name) throws(FormatError) in rows[name] }
         }
+        // Other stores cannot have this row, and are spared the lookup.
+        if superblock.hasWAL { superblock.comparison = try row(ComparisonReport.key, .superblock, source) }
+        return superblock
     }
 
     private static func row(

@@ -1,6 +1,7 @@
 private import Metrics
 private import Platform
 package import RegionFailover
+package import ReplayFormat
 
 /// The value of a metric that is computed from the store.
 package enum MetricValue: Sendable {
@@ -34,6 +35,10 @@ extension MetricName {
     }
 }
 
+extension ComparisonReport {
+    package static let metricName = "holdfast_rows_differ"
+}
+
 extension RegionStatus {
     /// Returns this region's labelled samples for the gauge `regionState` or `awaitsReadmission`; empty for any other
     /// metric.
@@ -45,6 +50,13 @@ extension RegionStatus {
         case .awaitsReadmission: [([region], .whole(awaitsReadmission ? 1 : 0))]
         default: []
         }
+    }
+
+    /// Reports whether the comparison has found a difference in the region's database.
+    ///
+    /// swift-metrics keeps a series until it is destroyed, so this gauge has no labels for the table and the range.
+    package func report(rowsDiffer: Bool) {
+        Gauge(label: ComparisonReport.metricName, dimensions: [("region", region.rawValue)]).record(rowsDiffer ? 1 : 0)
     }
 
     /// Reports the gauges of the region's state.

@@ -18,6 +18,18 @@ extension WALState {
     }
 }
 
+extension Superblock {
+    /// The findings of the comparison of the databases; empty if there are none.
+    package func comparisonReport() throws(HoldfastError) -> ComparisonReport {
+        guard let fields = comparison else { return ComparisonReport() }
+        do throws(FormatError) {
+            return try ComparisonReport(decoding: fields.span)
+        } catch {
+            throw HoldfastError(error, in: "The row of the comparison")
+        }
+    }
+}
+
 extension StoreView {
     /// The state of the write-ahead log; nil if the deployment does not use one.
     package func wal() throws(HoldfastError) -> WALState? {
@@ -37,9 +49,18 @@ extension StoreTransaction {
         if !core.superblock.hasWAL { (core.superblock.hasWAL, core.superblockChanged) = (true, true) }
     }
 
+    package func comparisonReport() throws(HoldfastError) -> ComparisonReport { try core.superblock.comparisonReport() }
+
+    package mutating func store(_ report: ComparisonReport) throws(HoldfastError) {
+        let fields = report.encoded()
+        try put(fields, key: ComparisonReport.key, in: .superblock)
+        core.superblock.comparison = fields
+    }
+
     /// Deletes the state of the write-ahead log, so that the store accepts plain appends again.
     package mutating func removeWAL() throws(HoldfastError) {
         try delete(WALState.key, in: .controller)
+        if core.superblock.comparison.take() != nil { try delete(ComparisonReport.key, in: .superblock) }
         (core.superblock.hasWAL, core.superblockChanged) = (false, true)
         // Wake the replays, which are probing the databases.
         for region in regions { change(try queue(region)) }

@@ -258,6 +258,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
     package mutating func summaries(now: Timestamp) throws(HoldfastError) -> [RegionID: QueueSummary] {
         try storeAllSingles()
         let hasWAL = core.superblock.hasWAL
+        let outvoted = hasWAL ? try comparisonReport().outvoted : []
         return core.queues.mapValues { queue in
             let row = queue.row
             let summary = QueueSummary(
@@ -268,7 +269,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
                 needsResync: row.needsResync,
                 isPaused: row.isPaused
             )
-            return summary.inDeployment(withWAL: hasWAL)
+            return summary.inDeployment(withWAL: hasWAL, isOutvoted: outvoted.contains(queue.region))
         }
     }
 

@@ -103,7 +103,7 @@ struct SalvagedRows {
         case .outbox:
             guard let known = try? OutboxRecord(decoding: known.span) else { return false }
             return (try? OutboxRecord(decoding: fields.span))?.isOlder(than: known) ?? true
-        case .store, .mode, .incomplete, .backup, .clock: return false
+        case .store, .mode, .incomplete, .backup, .clock, .comparison: return false
         }
     }
 

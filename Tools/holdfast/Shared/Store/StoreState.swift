@@ -7,12 +7,14 @@ struct StoreState: Sendable {
     let queues: [QueueStatistics]
     /// The write-ahead log; nil if the deployment has none.
     let wal: WALState?
+    let comparison: ComparisonReport
 
     init(_ view: borrowing StoreView) throws(HoldfastError) {
         superblock = view.superblock
         machine = try view.machine()
         queues = try view.regionRows().map { QueueStatistics($0.0, $0.1) }
         wal = try view.wal()
+        comparison = try superblock.comparisonReport()
     }
 
     /// The store's current time, computed from the time of its last commit and this machine's clock.

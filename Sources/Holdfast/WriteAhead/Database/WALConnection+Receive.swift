@@ -1,3 +1,4 @@
+internal import Platform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
@@ -8,9 +9,43 @@ extension WALConnection {
     /// Handles a message from the store; throws if the database fails, so that the store retries later.
     func receive(_ delivery: WALDelivery) async throws -> WALResponse {
         guard delivery.region == region else { throw HoldfastError.wrongRecipient(delivery.region, actual: region) }
+        // A response counts as a heartbeat. Entries are tried in any case, and fail by themselves.
+        if delivery.entries.isEmpty, let failure = health.failure {
+            throw HoldfastError.cannotCommit(in: region, failure)
+        }
+        // Wait for the connection while the caller can still cancel, so that the store's retries do not pile up.
+        let committed = try await read()
+        // From here on, ignore a cancellation. Otherwise an entry that outlasts the timeout of the HTTP server would be
+        // rolled back at every attempt.
+        var response = try await Task { try await applyAndSample(delivery, committed) }.value
+        switch delivery.content {
+        case .probe, .entries: followsLog.withLock { $0 = response.fits }
+        case .claim: followsLog.withLock { $0 = false }
+        case .read: break
+        }
+        response.engine = comparedEngine
+        response.hasLostTransaction = hasLostTransaction.withLock { exchange(&$0, with: false) }
+        return response
+    }
+
+    private func applyAndSample(_ delivery: WALDelivery, _ committed: DatabaseCursor) async throws -> WALResponse {
+        var (committed, sample) = (committed, RowSample?.none)
+        // A sample that fails is left out of the response, and never holds up the entries.
+        if let scan = delivery.scan {
+            sample = try? await transaction { try await $0.sample(scan) }
+        } else if let check = delivery.check {
+            let earlier = delivery.entries.filter { $0.position.index <= check.position.index }
+            committed = try await apply(WALDelivery(to: region, log: delivery.log, .entries(earlier)), committed).cursor
+            sample = try? await transaction { try await $0.sample(like: check) }
+        }
+        var response = try await apply(delivery, committed)
+        response.sample = response.fits ? sample : nil
+        return response
+    }
+
+    private func apply(_ delivery: WALDelivery, _ committed: DatabaseCursor) async throws -> WALResponse {
         // Fast path: a probe, or entries that this database already has, need no lock on its position row. Reporting a
         // mismatch does need the lock, because another process may be about to commit the missing entries.
-        let committed = try await read()
         let (missing, fits) = delivery.compare(with: committed)
         if case .read = delivery.content { return WALResponse(committed, fits: fits) }
         if fits, missing.isEmpty { return WALResponse(committed, fits: true) }
@@ -23,18 +58,23 @@ extension WALConnection {
                 (transaction.cursor.deployment, transaction.cursor.log) = (deployment, delivery.log)
             }
             let (missing, fits) = delivery.compare(with: transaction.cursor)
+            var applied: [AppliedEntry] = []
             for entry in missing {
-                if let error = try await transaction.apply(entry) {
+                switch try await transaction.apply(entry, isNew: false) {
+                case .applied(let one): applied.append(one)
+                case .rejected(let error), .postponed(let error):
                     throw HoldfastError.notApplied(entry, in: region, error)
                 }
             }
-            try await transaction.record(missing)
+            try await transaction.save(applied)
             return WALResponse(transaction.cursor, fits: fits)
         }
     }
 }
 
 extension WALDelivery {
+    fileprivate var entries: [WALEntry] { if case .entries(let entries) = content { entries } else { [] } }
+
     /// The entries that a database has to apply, and whether it then has everything that was sent (R5).
     fileprivate func compare(with cursor: DatabaseCursor) -> (missing: [WALEntry], fits: Bool) {
         guard cursor.log == log else { return ([], false) }

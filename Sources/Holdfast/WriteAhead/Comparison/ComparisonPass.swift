@@ -1,0 +1,118 @@
+internal import RegionFailover
+internal import ReplayFormat
+
+/// One pass through all tables, which turns the regions' samples into findings.
+///
+/// A difference is reported at once. The bounds of the ranges move as rows come and go, so it is cleared only when the
+/// region's whole table has been compared again.
+struct ComparisonPass: Sendable {
+    private typealias Difference = ComparisonReport.Difference
+
+    private struct Table: Sendable {
+        var differences: [Difference] = []
+        /// The regions for which a range has had no verdict.
+        var unjudged: Set<RegionID> = []
+        var skipped: String?
+    }
+
+    /// The maximum number of ranges that are listed for one table in one region.
+    private static let rangesMax = 3
+
+    private(set) var cursor: ComparisonReport.Cursor
+    /// The number of the operator's last request when the pass began, if it runs without pauses; otherwise nil.
+    let urgentFor: UInt64?
+    /// False for a pass that continues the work of another process, and so has not seen all rows.
+    private let isWhole: Bool
+    private var rows: UInt64 = 0
+    private var tables: [String: Table] = [:]
+    /// The regions that have missed a sample.
+    private var missed: Set<RegionID> = []
+
+    init(from cursor: ComparisonReport.Cursor = .start, urgentFor request: UInt64? = nil) {
+        (self.cursor, urgentFor, isWhole) = (cursor, request, cursor == .start)
+    }
+
+    /// Records samples of the same ranges, including the primary's, and begins the next pass after the last table.
+    mutating func record(
+        _ samples: [RegionID: RowSample],
+        like primary: RowSample,
+        of regions: Set<RegionID>,
+        in report: inout ComparisonReport,
+        now: Timestamp
+    ) {
+        missed.formUnion(samples.count > 1 ? regions.subtracting(samples.keys) : regions)
+        for (index, range) in primary.ranges.enumerated() {
+            let ranges = samples.compactMapValues { $0.ranges.dropFirst(index).first }
+            var table = tables[range.table] ?? Table(unjudged: range.after == nil ? [] : regions)
+            let reasons = ranges.compactMap { region, range in range.skipped.map { "in \(region), \($0)" } }
+            table.skipped = range.skipped ?? reasons.min() ?? table.skipped
+            tables[range.table] = table
+            judge(range, by: ranges.compactMapValues(\.checksum), regions, &report)
+            rows += UInt64(range.rows)
+        }
+        for name in Set(samples.values.flatMap(\.extraTables)).sorted() {
+            let checksums = samples.mapValues { $0.extraTables.contains(name) ? "present" : RowSample.Range.absent }
+            judge(RowSample.Range(table: name), by: checksums, regions, &report)
+        }
+        if let next = primary.next { cursor = next } else { finish(&report, now: now) }
+        (report.cursor, report.rows) = (cursor, rows)
+        report.normalise()
+    }
+
+    private mutating func judge(
+        _ range: RowSample.Range,
+        by checksums: [RegionID: String],
+        _ regions: Set<RegionID>,
+        _ report: inout ComparisonReport
+    ) {
+        var table = tables[range.table] ?? Table()
+        defer { tables[range.table] = table }
+        let known = report.differences.filter { $0.table == range.table }
+        let outvoted = Set(known.filter(\.isOutvoted).map(\.region))
+        let majority = checksums.values.first { one in 2 * checksums.values.count { $0 == one } > regions.count }
+        // While too few regions respond for a majority, an earlier vote stands.
+        let trusted = Set(checksums.filter { !outvoted.contains($0.key) }.values)
+        let correct = majority ?? (trusted.count == 1 ? trusted.first : nil)
+        let judged = checksums.count > 1 && (majority != nil || !trusted.isEmpty) ? checksums : [:]
+        table.unjudged.formUnion(regions.subtracting(judged.keys))
+        for (region, checksum) in judged where checksum != correct {
+            let others = judged.filter { $0.value != checksum }
+            let difference = Difference(
+                region: region,
+                others: others.keys.sorted(),
+                table: range.table,
+                range: Self.place(of: range, checksum, Array(others.values)),
+                isOutvoted: correct != nil || outvoted.contains(region)
+            )
+            func isAlike(_ other: Difference) -> Bool {
+                other.region == region && other.isOutvoted == difference.isOutvoted
+            }
+            if !known.contains(where: isAlike) { report.differences.append(difference) }
+            if table.differences.count(where: isAlike) < Self.rangesMax, !table.differences.contains(difference) {
+                table.differences.append(difference)
+            }
+        }
+        guard range.through == nil else { return }
+        report.differences.removeAll { $0.table == range.table && !table.unjudged.contains($0.region) }
+        report.differences += table.differences.filter { !table.unjudged.contains($0.region) }
+        report.skipped[range.table] = table.skipped
+    }
+
+    private static func place(of range: RowSample.Range, _ checksum: String, _ others: [String]) -> String {
+        if checksum == RowSample.Range.absent { return "the table is missing" }
+        if others.allSatisfy({ $0 == RowSample.Range.absent }) { return "the others lack the table" }
+        let isReshaped = [[checksum], others].contains { $0.allSatisfy { $0.hasPrefix(RowSample.Range.otherShape) } }
+        return isReshaped ? "its columns or its primary key" : range.text
+    }
+
+    private mutating func finish(_ report: inout ComparisonReport, now: Timestamp) {
+        if isWhole {
+            // These tables have been dropped or excluded.
+            report.differences.removeAll { tables[$0.table] == nil && !missed.contains($0.region) }
+            report.skipped = report.skipped.filter { tables[$0.key] != nil }
+            report.lastPass = ComparisonReport.Pass(finished: now, rows: rows, missed: missed.sorted())
+            report.verified = urgentFor ?? report.verified
+        }
+        self = ComparisonPass()
+    }
+}

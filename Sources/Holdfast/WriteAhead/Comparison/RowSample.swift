@@ -1,0 +1,100 @@
+internal import ReplayFormat
+internal import TextFormats
+
+/// The store's request that the primary choose the next ranges of rows, and compute their checksums.
+struct RowScan: Sendable {
+    var cursor: ComparisonReport.Cursor
+    /// The primary begins no further range after this time.
+    var milliseconds: Int64
+}
+
+/// The checksums of consecutive ranges of rows in one database, at one position of the log.
+///
+/// The store passes the primary's sample to the other regions, which respond with the same ranges and their own
+/// checksums.
+struct RowSample: Sendable {
+    struct Range: Sendable {
+        var table: String
+        /// The primary key after which the range begins, and its last one; nil for the start or the end of the table.
+        var after, through: [String]?
+        /// A hash of the table's columns and key.
+        var shape = ""
+        /// A hash of the key's collations; if it differs, the same bounds select other rows.
+        var collation = ""
+        var rows: UInt32 = 0
+        /// The range as text for operators.
+        var text = ""
+        /// The checksum; nil if the range was skipped.
+        var checksum: String?
+        /// Why the range was skipped.
+        var skipped: String?
+
+        /// The checksums of a database that lacks the table, and the prefix for one whose table has other columns.
+        static let (absent, otherShape) = ("absent", "shape:")
+    }
+
+    var position: WALPosition
+    /// The table name at which the sample begins.
+    var from: String
+    /// Where the next sample begins; nil after the last table.
+    var next: ComparisonReport.Cursor?
+    var excluded: [String]
+    var ranges: [Range] = []
+    /// The tables between ``from`` and ``next`` that the primary lacks.
+    var extraTables: [String] = []
+    /// How long the sample has occupied the connection.
+    var milliseconds: UInt32 = 0
+}
+
+// MARK: - JSON
+
+extension ComparisonReport.Cursor {
+    fileprivate var fields: JSONFields { ["table": table, "after": after] }
+
+    fileprivate init(_ fields: JSONFields) throws(JSONError) {
+        self.init(table: try fields.required("table"), after: try fields.optional("after"))
+    }
+}
+
+extension RowScan {
+    var fields: JSONFields { ["from": cursor.fields, "ms": milliseconds] }
+
+    init(_ fields: JSONFields) throws(JSONError) {
+        (cursor, milliseconds) = (try ComparisonReport.Cursor(try fields.required("from")), try fields.required("ms"))
+    }
+}
+
+extension RowSample.Range {
+    fileprivate var fields: JSONFields {
+        [
+            "table": table, "after": after, "through": through, "shape": shape, "collation": collation, "rows": rows,
+            "text": text, "checksum": checksum, "skipped": skipped,
+        ]
+    }
+
+    var encodedBytes: Int { ControlMessage("ok", fields).linked.count }
+
+    fileprivate init(_ fields: JSONFields) throws(JSONError) {
+        (table, text, rows) = (try fields.required("table"), try fields.required("text"), try fields.required("rows"))
+        (after, through) = (try fields.optional("after"), try fields.optional("through"))
+        (shape, collation) = (try fields.required("shape"), try fields.required("collation"))
+        (checksum, skipped) = (try fields.optional("checksum"), try fields.optional("skipped"))
+    }
+}
+
+extension RowSample {
+    var fields: JSONFields {
+        [
+            "position": position, "from": from, "next": next?.fields, "excluded": excluded,
+            "ranges": ranges.map(\.fields), "extraTables": extraTables, "ms": milliseconds,
+        ]
+    }
+
+    init(_ fields: JSONFields) throws(JSONError) {
+        (position, from) = (try fields.required("position"), try fields.required("from"))
+        (excluded, extraTables) = (try fields.required("excluded"), try fields.required("extraTables"))
+        next = try fields.optional("next", JSONFields.self).map(ComparisonReport.Cursor.init(_:))
+        ranges = try fields.required("ranges", [JSONFields].self).map(Range.init(_:))
+        milliseconds = try fields.required("ms")
+    }
+}

@@ -1,0 +1,82 @@
+private import Platform
+internal import ReplayFormat
+
+// A region's side of the comparison. The lock on the position row keeps the rows at one position of the log.
+
+extension WALTransaction {
+    /// A sample takes no further range once it has this size, because a sink reads only 64 KiB of a response.
+    private static let sampleBytes = 16 << 10
+    private static let extraTablesMax = 16
+
+    /// Chooses the next ranges, and computes their checksums.
+    func sample(_ scan: RowScan) async throws -> RowSample {
+        let (began, excluded) = (System.elapsedMilliseconds, connection.backend.excludedFromComparison)
+        var sample = RowSample(position: cursor.position, from: scan.cursor.table, excluded: excluded)
+        var tables = try await tables(of: sample)[...]
+        var (after, bytes) = (tables.first?.name == scan.cursor.table ? scan.cursor.after : nil, 0)
+        while let table = tables.first {
+            var range = RowSample.Range(table: table.name)
+            let skipped = try await reasonForSkipping {
+                range = try await TableRanges(table, excluding: excluded, in: self).range(after: after)
+            }
+            range.skipped = skipped
+            sample.ranges.append(range)
+            after = range.through
+            if after == nil { tables.removeFirst() }
+            bytes += range.encodedBytes
+            if bytes >= Self.sampleBytes || System.elapsedMilliseconds - began >= scan.milliseconds { break }
+        }
+        sample.next = tables.first.map { ComparisonReport.Cursor(table: $0.name, after: after) }
+        return try await finished(sample, since: began)
+    }
+
+    /// Computes the checksums of the primary's ranges; nil if this database is at another position.
+    func sample(like primary: RowSample) async throws -> RowSample? {
+        guard cursor.position == primary.position else { return nil }
+        let began = System.elapsedMilliseconds
+        // Names from the message only select among this database's own tables, and never become SQL.
+        let tables = try await tables(of: primary)
+        var sample = primary
+        for (index, range) in primary.ranges.enumerated() where range.checksum != nil {
+            var checksum = RowSample.Range.absent
+            let skipped = try await reasonForSkipping {
+                guard let table = tables.first(where: { $0.name == range.table }) else { return }
+                checksum = try await TableRanges(table, excluding: primary.excluded, in: self).checksum(of: range)
+            }
+            sample.ranges[index].checksum = skipped == nil ? checksum : nil
+            sample.ranges[index].skipped = skipped
+        }
+        let extra = tables.map(\.name).filter { name in
+            primary.next.map { name < $0.table } ?? true && !primary.ranges.contains { $0.table == name }
+        }
+        sample.extraTables = Array(extra.prefix(Self.extraTablesMax))
+        return try await finished(sample, since: began)
+    }
+
+    /// Prepares the transaction, and returns the tables from the start of a sample on, in the order of their names.
+    private func tables(of sample: RowSample) async throws -> [CatalogTable] {
+        try await catalog.configure()
+        try await connection.query("SAVEPOINT holdfast_sample")
+        return try await catalog.tables().filter { $0.name >= sample.from && !sample.excluded.contains($0.name) }
+            .sorted { $0.name < $1.name }
+    }
+
+    /// Runs `body`, and returns the text of its error, after which the transaction can still read other tables.
+    private func reasonForSkipping(_ body: () async throws -> Void) async throws -> String? {
+        do {
+            try await body()
+            return nil
+        } catch {
+            try await connection.query("ROLLBACK TO SAVEPOINT holdfast_sample")
+            return String("\(error)".prefix { !$0.isNewline }.prefix(200))
+        }
+    }
+
+    private func finished(_ sample: RowSample, since began: Int64) async throws -> RowSample {
+        // Outside the transaction, neither the lock nor the settings would have applied.
+        try await checkOpen()
+        var sample = sample
+        sample.milliseconds = UInt32(clamping: System.elapsedMilliseconds - began)
+        return sample
+    }
+}

@@ -1,0 +1,49 @@
+private import Platform
+
+/// What a process knows about whether its database can commit.
+///
+/// An error only casts doubt, because one write can be its cause. The probe of the ``DatabaseMonitor`` decides.
+final class DatabaseHealth: Sendable {
+    private struct State: Sendable {
+        var failure: String?
+        var isDoubted = false
+        var committedAt: Int64?
+        /// When the statement of Holdfast that is running now began.
+        var runningSince: Int64?
+    }
+
+    /// A statement of Holdfast that takes this long counts as a failure until it ends.
+    private static let stallMilliseconds: Int64 = 2000
+    private static let idleMilliseconds: Int64 = 1000
+
+    private let state = Lock(State())
+
+    /// Why the database cannot commit; nil if it can, as far as is known.
+    var failure: String? {
+        let state = state.withLock { $0 }
+        let waited = state.runningSince.map { System.elapsedMilliseconds - $0 } ?? 0
+        return waited >= Self.stallMilliseconds ? "a statement has not returned for \(waited) ms" : state.failure
+    }
+
+    /// Whether there has been an error since the last successful probe.
+    var isDoubted: Bool { state.withLock { $0.isDoubted } }
+
+    /// Whether no transaction has committed recently.
+    var isIdle: Bool {
+        state.withLock { $0.committedAt }.map { System.elapsedMilliseconds - $0 >= Self.idleMilliseconds } ?? true
+    }
+
+    /// Runs a statement that is quick in a working database.
+    func watching(_ statement: () async throws -> [String]) async throws -> [String] {
+        state.withLock { $0.runningSince = System.elapsedMilliseconds }
+        defer { state.withLock { $0.runningSince = nil } }
+        return try await statement()
+    }
+
+    func doubt() { state.withLock { $0.isDoubted = true } }
+
+    func committed() { state.withLock { $0.committedAt = System.elapsedMilliseconds } }
+
+    /// Records the outcome of a probe.
+    func probed(failure: String?) { state.withLock { ($0.failure, $0.isDoubted) = (failure, failure != nil) } }
+}

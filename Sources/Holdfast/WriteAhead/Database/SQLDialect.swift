@@ -1,0 +1,72 @@
+/// The database engine, and the statements of the write path that differ between the engines.
+package enum SQLDialect: String, Sendable {
+    case sqlite, postgres
+
+    /// Finds out which engine a connection leads to.
+    package init(_ query: RegionService.Query) async throws {
+        self = try await query("SELECT CAST(1 = 1 AS TEXT)") == ["true"] ? .postgres : .sqlite
+    }
+
+    /// A query that returns a row if one of Holdfast's tables exists.
+    func findTable(_ name: String) -> String {
+        switch self {
+        case .sqlite: "SELECT 'x' FROM sqlite_master WHERE name = '\(name)'"
+        case .postgres: "SELECT 'x' WHERE to_regclass('\(name)') IS NOT NULL"
+        }
+    }
+
+    // MARK: Marking a transaction
+
+    /// SQLite has no transaction-local variables, so a temporary table serves instead, which a new connection lacks.
+    static let sqliteMarkTable =
+        "CREATE TEMP TABLE IF NOT EXISTS holdfast_transaction (id INTEGER PRIMARY KEY, nonce INTEGER)"
+
+    /// Stores a nonce that disappears if the open transaction or its connection is lost.
+    func mark(_ nonce: Int64) -> String {
+        switch self {
+        case .sqlite: "REPLACE INTO temp.holdfast_transaction VALUES (1, \(nonce))"
+        case .postgres: "SELECT set_config('holdfast.transaction', '\(nonce)', true)"
+        }
+    }
+
+    /// A condition that holds only in the transaction that was marked with `nonce`.
+    func isMarked(_ nonce: Int64) -> String {
+        switch self {
+        case .sqlite: "(SELECT nonce FROM temp.holdfast_transaction) = \(nonce)"
+        case .postgres: "current_setting('holdfast.transaction', true) = '\(nonce)'"
+        }
+    }
+
+    // MARK: Quoting
+
+    static func identifier(_ name: String) -> String { quoted(name, with: "\"") }
+
+    /// A string literal whose meaning does not depend on the session's settings.
+    func literal(_ text: String) -> String {
+        guard self == .postgres else { return Self.quoted(text, with: "'") }
+        let escaped = text.unicodeScalars.map { scalar -> String in
+            if (" "..."~").contains(scalar), scalar != "'", scalar != "\\" { return String(scalar) }
+            return "\\U" + ("0000000" + String(scalar.value, radix: 16)).suffix(8)
+        }
+        return "E'\(escaped.joined())'"
+    }
+
+    /// Works on scalars, because a quotation mark before a combining accent is not a `Character` of its own.
+    private static func quoted(_ text: String, with mark: Unicode.Scalar) -> String {
+        let doubled = text.unicodeScalars.flatMap { $0 == mark ? [$0, $0] : [$0] }
+        return String(String.UnicodeScalarView([mark] + doubled + [mark]))
+    }
+
+    // MARK: Rows with several fields
+
+    /// An expression that joins names or other fields without control characters, for ``fields(_:)``.
+    ///
+    /// The application's connection returns only one column.
+    func joined(_ expressions: String...) -> String {
+        expressions.joined(separator: self == .sqlite ? " || char(31) || " : " || chr(31) || ")
+    }
+
+    static func fields(_ row: String) -> [String] {
+        row.utf8.split(separator: 31, omittingEmptySubsequences: false).map { String(decoding: $0, as: UTF8.self) }
+    }
+}

@@ -1,0 +1,224 @@
+internal import Platform
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+/// The application's dedicated database connection, to which the writer and the receiver have access one at a time.
+final class WALConnection: Sendable {
+    private struct State: Sendable {
+        /// Whether the database is SQLite or PostgreSQL.
+        ///
+        /// It is nil until Holdfast's tables have been checked, and again after an error, which may mean that they are
+        /// gone.
+        var dialect: SQLDialect?
+        /// The dialect and, for SQLite, the encoding of texts; only databases with the same one can be compared.
+        var engine: String?
+        /// Whether a ROLLBACK has failed, so that a transaction may still be open.
+        var needsRollback = false
+        /// The index of the last log entry that the database has applied, as of the last read or commit, and the time
+        /// of that observation.
+        var applied: (index: UInt64, at: Int64)?
+    }
+
+    static let schema = [
+        """
+        CREATE TABLE IF NOT EXISTS holdfast_position (
+            id SMALLINT PRIMARY KEY, deployment BIGINT NOT NULL, log BIGINT NOT NULL, log_index BIGINT NOT NULL,
+            tag BIGINT NOT NULL
+        )
+        """,
+        RequestTable.schema, WALTransaction.resultSchema,
+    ]
+    private static let cursorColumn = "CAST(deployment AS TEXT) || ' ' || log || ' ' || log_index || ' ' || tag"
+    /// How often ``wait(for:atMost:)`` reads the applied index again, in order to notice the commits of other
+    /// processes.
+    private static let pollMilliseconds: Int64 = 20
+    /// How long ``wait(for:atMost:)`` may trust the cached applied index; it expires because the database may have been
+    /// restored.
+    private static let trustMilliseconds: Int64 = 1000
+
+    let region: RegionID
+    let backend: ReplicatedDatabase.Backend
+    let health = DatabaseHealth()
+    /// Whether a transaction was lost while the application's function ran, and the store has not been told yet.
+    let hasLostTransaction = Lock(false)
+    /// Whether the database matched the log at the last delivery or probe.
+    let followsLog = Lock(false)
+    /// A FIFO lock on the connection, so that a busy writer cannot starve the delivery of queued entries.
+    private let turn = AsyncSemaphore(1)
+    private let state = Lock(State())
+    private let advanced = QueueSignal()
+
+    init(_ region: RegionID, _ backend: ReplicatedDatabase.Backend) { (self.region, self.backend) = (region, backend) }
+
+    /// The engine to announce to the store; nil if the database takes no part in the comparison of rows.
+    var comparedEngine: String? { backend.comparesRows ? state.withLock { $0.engine } : nil }
+
+    /// Runs one of Holdfast's own statements; the caller must hold the connection.
+    ///
+    /// `mayFail`: Whether an error says nothing about the health of the database.
+    @discardableResult
+    func query(_ statement: String, mayFail: Bool = false) async throws -> [String] {
+        do {
+            return try await health.watching { try await backend.connection(statement) }
+        } catch {
+            if !mayFail, !Task.isCancelled {
+                health.doubt()
+                state.withLock { ($0.dialect, $0.applied) = (nil, nil) }
+            }
+            throw error
+        }
+    }
+
+    /// Reads which log the database follows and how far it has applied it, without locking that row.
+    func read() async throws -> DatabaseCursor {
+        try await turn.with {
+            _ = try await prepare()
+            return try await readCommitted()
+        }
+    }
+
+    /// The confirmation of a request that this database has applied; nil if it has not, or cannot be trusted.
+    func confirmation(of request: String) async throws -> ReplicatedDatabase.Confirmation? {
+        guard followsLog.withLock({ $0 }), health.failure == nil else { return nil }
+        return try await turn.with {
+            _ = try await prepare()
+            guard let found = try await confirmations(of: [request], at: 0).values.first else { return nil }
+            // Read the index afterwards, so that it covers the request even if another process has just applied it.
+            return .init(index: try await readCommitted().position.index, result: found.result, isRepeated: true)
+        }
+    }
+
+    /// Runs `body` in a transaction that has locked the database's position row (R1); commits unless `body` throws.
+    ///
+    /// If `body` changes the cursor, it must save it, and the call returns only once that commit is visible.
+    func transaction<Value>(_ body: (inout WALTransaction) async throws -> Value) async throws -> Value {
+        try await turn.with {
+            let dialect = try await prepare()
+            do {
+                var transaction = try await begin(dialect)
+                let start = transaction.cursor
+                let value = try await body(&transaction)
+                try await query("COMMIT")
+                // PostgreSQL reports no error for a COMMIT on a new connection. If another process has advanced the
+                // cursor meanwhile, the database has these entries too, because they are in the log.
+                if transaction.cursor != start, try await !readCommitted().includes(transaction.cursor) {
+                    throw WALTransaction.Lost()
+                }
+                health.committed()
+                return value
+            } catch {
+                let isRolledBack = await rollBack()
+                state.withLock { $0.needsRollback = !isRolledBack }
+                throw error
+            }
+        }
+    }
+
+    private func begin(_ dialect: SQLDialect) async throws -> WALTransaction {
+        let nonce = Int64.random(in: 1 ... .max)
+        let isOpen = dialect.isMarked(nonce)
+        try await query("BEGIN")
+        try await query(dialect.mark(nonce))
+        // An upsert as the first access takes the row lock in PostgreSQL, and the write lock in SQLite. It changes no
+        // page of SQLite, so a probe does not make a running backup start again.
+        let lock = """
+            INSERT INTO holdfast_position (id, deployment, log, log_index, tag) SELECT 1, 0, 0, 0, 0 WHERE \(isOpen)
+            ON CONFLICT (id) DO UPDATE SET tag = holdfast_position.tag RETURNING \(Self.cursorColumn)
+            """
+        guard let cursor = try await cursor(from: lock) else { throw WALTransaction.Lost() }
+        return WALTransaction(connection: self, dialect: dialect, isOpen: isOpen, cursor: cursor)
+    }
+
+    /// Waits until the database has applied the log up to an index; returns the index that it has reached by then.
+    func wait(for index: UInt64, atMost milliseconds: Int64) async throws -> UInt64 {
+        let start = System.elapsedMilliseconds
+        while true {
+            let version = advanced.version(of: nil)
+            let (known, now) = (state.withLock { $0.applied }, System.elapsedMilliseconds)
+            var applied = known?.index ?? 0
+            // Concurrent waiters share the cached applied index, so that their polling does not compete with the writer
+            // for the connection.
+            let ageMax = applied >= index ? Self.trustMilliseconds : Self.pollMilliseconds
+            let left = max(0, milliseconds) - (now - start)
+            if known.map({ now - $0.at >= ageMax }) ?? true {
+                if applied < index { state.withLock { $0.applied?.at = now } }
+                applied = try await readIndex(within: max(left, Self.pollMilliseconds)) ?? 0
+            }
+            guard applied < index, left > 0, !Task.isCancelled else { return applied }
+            await advanced.wait(for: nil, after: version, atMost: min(left, Self.pollMilliseconds))
+        }
+    }
+
+    /// Reads the index of the last log entry that the database has applied; nil after a timeout or a cancellation.
+    ///
+    /// The timeout is needed because the writer holds the connection for as long as it waits for the store.
+    private func readIndex(within milliseconds: Int64) async throws -> UInt64? {
+        do {
+            return try await SystemTime().run(within: min(milliseconds, 60_000)) {
+                try await self.read().position.index
+            }
+        } catch is CancellationError {
+            return nil
+        }
+    }
+
+    /// Reads the cursor outside a transaction, and wakes the tasks that wait for its index.
+    private func readCommitted() async throws -> DatabaseCursor {
+        let statement = "SELECT \(Self.cursorColumn) FROM holdfast_position WHERE id = 1"
+        let cursor = try await cursor(from: statement) ?? DatabaseCursor()
+        let (index, now) = (cursor.position.index, System.elapsedMilliseconds)
+        let before = state.withLock { exchange(&$0.applied, with: (index, now)) }
+        if before?.index != index { advanced.wakeAll() }
+        return cursor
+    }
+
+    /// Rolls back in a separate task, because a driver may reject statements from a cancelled one.
+    private func rollBack() async -> Bool { await Task { (try? await query("ROLLBACK", mayFail: true)) != nil }.value }
+
+    // MARK: The tables
+
+    private func prepare() async throws -> SQLDialect {
+        let known = state.withLock { $0 }
+        if known.needsRollback {
+            // Retry the ROLLBACK that failed earlier. Ignore an error: it is expected if the database has rolled back
+            // by itself, or the connection is new.
+            _ = await rollBack()
+            state.withLock { $0.needsRollback = false }
+        }
+        if let dialect = known.dialect { return dialect }
+        let dialect = try await SQLDialect { try await self.query($0) }
+        // Create a table only if it is missing, because even CREATE TABLE IF NOT EXISTS needs a privilege that the
+        // service may lack.
+        let tables = ["holdfast_position", "holdfast_requests"] + (backend.storesResults ? ["holdfast_results"] : [])
+        for (table, statement) in zip(tables, Self.schema) {
+            if try await query(dialect.findTable(table)).isEmpty { try await query(statement) }
+        }
+        if try await !query(dialect.findTable("holdfast_outbox")).isEmpty,
+            try await !query("SELECT 'x' FROM holdfast_outbox LIMIT 1").isEmpty
+        {
+            throw HoldfastError.outboxNotEmpty
+        }
+        var engine = [dialect.rawValue]
+        if dialect == .sqlite {
+            try await query(SQLDialect.sqliteMarkTable)
+            engine += try await query("SELECT encoding FROM pragma_encoding")
+        }
+        state.withLock { ($0.dialect, $0.engine) = (dialect, engine.joined(separator: " ")) }
+        return dialect
+    }
+
+    private func cursor(from statement: String) async throws -> DatabaseCursor? {
+        guard let row = try await query(statement).first else { return nil }
+        let numbers = row.split(separator: " ").compactMap { Int64($0) }.map { UInt64(bitPattern: $0) }
+        guard numbers.count == 4, numbers[2] <= Int64.max else { throw HoldfastError.cursorRow(row) }
+        let position = WALPosition(index: numbers[2], tag: numbers[3])
+        return DatabaseCursor(deployment: numbers[0], log: numbers[1], position: position)
+    }
+}
+
+extension DatabaseCursor {
+    fileprivate func includes(_ other: DatabaseCursor) -> Bool {
+        self == other || log == other.log && position.index > other.position.index
+    }
+}

@@ -1,0 +1,130 @@
+internal import Platform
+internal import ReplayFormat
+internal import ReplayStore
+
+/// An open transaction of a ``WALConnection``.
+///
+/// A driver may reconnect between any two statements without an error, after which each statement commits by itself.
+/// Every statement that changes Holdfast's rows therefore has the condition ``isOpen``.
+struct WALTransaction {
+    /// What became of a write whose transaction is still open; unless it was applied, its changes were undone.
+    enum Outcome {
+        case applied(AppliedEntry)
+        /// The error follows from the write and the rows.
+        case rejected(any Error)
+        /// The error is transient, such as a deadlock or a timeout.
+        case postponed(any Error)
+    }
+
+    /// The error for a transaction that ended while a write was being applied.
+    struct Aborted: Error, CustomStringConvertible {
+        enum Kind {
+            /// The write itself has rolled back the transaction, as SQLite's `RAISE(ROLLBACK)` does.
+            case rejected
+            /// The function has failed because of the connection or the database.
+            case transient
+            /// The function has returned normally, so its last statements may have committed by themselves.
+            case unnoticed
+        }
+
+        let kind: Kind
+        let cause: any Error
+
+        var description: String {
+            guard kind == .unnoticed else { return "\(cause)" }
+            return
+                "the transaction ended while the function ran, so some of its statements may have committed: \(cause)"
+        }
+    }
+
+    /// The error for a transaction that ended without an error from the driver.
+    struct Lost: Error, CustomStringConvertible {
+        let description = "the transaction was lost: the driver has reconnected, or uses more than one connection"
+    }
+
+    let connection: WALConnection
+    let dialect: SQLDialect
+    /// An SQL condition that holds only in this transaction.
+    let isOpen: String
+    /// The database's log ID and applied position, which the transaction advances.
+    var cursor: DatabaseCursor
+    /// On SQLite, the state of the foreign keys after the last write; nil before the first one.
+    var foreignKeys: SQLiteForeignKeys?
+
+    /// Applies a log entry with the application's function in a savepoint, and on success advances the cursor to it.
+    ///
+    /// Deferred constraints are checked here, because an entry that the store has accepted must be able to commit. All
+    /// regions check them after each entry, so the result does not depend on how entries are grouped into transactions.
+    ///
+    /// `isNew`: Whether the entry is not in the log yet, so that Holdfast's own safety checks may still reject it.
+    mutating func apply(_ entry: WALEntry, isNew: Bool) async throws -> Outcome {
+        if dialect == .postgres {
+            try await connection.query("SET CONSTRAINTS ALL DEFERRED")
+        } else if foreignKeys == nil {
+            foreignKeys = try await SQLiteForeignKeys(self)
+        }
+        // This comes last before the function. If the transaction was lost, it fails on PostgreSQL, and begins another
+        // on SQLite, so that the function's statements do not commit by themselves.
+        try await connection.query("SAVEPOINT holdfast_write")
+        var (hasReturned, isValid) = (false, false)
+        do {
+            var result = try await connection.backend.apply(entry.write)
+            hasReturned = true
+            if let size = result?.count, size > ReplicatedDatabase.Backend.resultSizeMax {
+                if isNew { throw HoldfastError.resultTooLarge(size) }
+                result = nil
+            }
+            if dialect == .postgres { _ = try await connection.backend.connection("SET CONSTRAINTS ALL IMMEDIATE") }
+            foreignKeys = try await foreignKeys?.checked(after: entry.write, isNew: isNew)
+            isValid = true
+            try await connection.query("RELEASE SAVEPOINT holdfast_write")
+            cursor.position = entry.position
+            return .applied(AppliedEntry(entry: entry, result: result))
+        } catch {
+            return try await undo(
+                after: error,
+                hasReturned: hasReturned,
+                isTransient: isValid || connection.backend.retries(error)
+            )
+        }
+    }
+
+    private func undo(after error: any Error, hasReturned: Bool, isTransient: Bool) async throws -> Outcome {
+        if isTransient { connection.health.doubt() }
+        do {
+            try await connection.query("ROLLBACK TO SAVEPOINT holdfast_write")
+            try await connection.query("RELEASE SAVEPOINT holdfast_write")
+            try await checkOpen()
+        } catch _ {
+            // Only on SQLite can a write end the transaction. The temporary table shows that the connection is the same.
+            if dialect == .sqlite, !hasReturned, !isTransient,
+                (try? await connection.query("SELECT 'x' WHERE \(isOpen)")) != nil
+            {
+                throw Aborted(kind: .rejected, cause: error)
+            }
+            connection.hasLostTransaction.withLock { $0 = true }
+            throw Aborted(kind: hasReturned ? .unnoticed : .transient, cause: error)
+        }
+        try await foreignKeys?.endDeferral()
+        return isTransient ? .postponed(error) : .rejected(error)
+    }
+
+    /// Throws unless all statements so far have run in this transaction.
+    func checkOpen() async throws {
+        guard try await !connection.query("SELECT 'x' WHERE \(isOpen)").isEmpty else { throw Lost() }
+    }
+
+    /// Stores the cursor, and the IDs and results of the applied entries; throws if the transaction was lost before.
+    func save(_ applied: [AppliedEntry]) async throws {
+        let values = [cursor.deployment, cursor.log, cursor.position.index, cursor.position.tag]
+            .map { String(Int64(bitPattern: $0)) }.joined(separator: ", ")
+        let updated = try await connection.query(
+            """
+            UPDATE holdfast_position SET (deployment, log, log_index, tag) = (\(values))
+            WHERE id = 1 AND \(isOpen) RETURNING 'x'
+            """
+        )
+        guard !updated.isEmpty else { throw Lost() }
+        try await record(applied)
+    }
+}

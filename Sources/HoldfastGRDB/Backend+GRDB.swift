@@ -1,0 +1,48 @@
+#if GRDB
+public import GRDB
+public import Holdfast
+
+extension ReplicatedDatabase.Backend {
+    /// The result codes that do not follow from a write and the rows.
+    private static let transientCodes: [ResultCode] = [
+        .SQLITE_ABORT, .SQLITE_BUSY, .SQLITE_CANTOPEN, .SQLITE_CORRUPT, .SQLITE_FULL, .SQLITE_INTERRUPT, .SQLITE_IOERR,
+        .SQLITE_LOCKED, .SQLITE_NOMEM, .SQLITE_NOTADB, .SQLITE_PERM, .SQLITE_PROTOCOL, .SQLITE_READONLY, .SQLITE_SCHEMA,
+    ]
+
+    /// Opens a dedicated connection to a SQLite database, and creates the file if it is missing.
+    ///
+    /// The connection uses SQLite's WAL mode and syncs every commit. Unless you set a `busyMode`, it waits ten seconds
+    /// for a lock. Serve reads from a `DatabasePool` or `DatabaseQueue` of your own.
+    ///
+    /// ```swift
+    /// let backend = try ReplicatedDatabase.Backend.grdb(path: path) { db, write in try shop.apply(write, in: db) }
+    /// ```
+    ///
+    /// - Parameters:
+    ///   - path: The path of the database file.
+    ///   - configuration: Your other settings, such as functions and collations.
+    ///   - apply: Applies a write inside Holdfast's transaction, and returns its result, if it has one.
+    /// - Returns: The backend for a `ReplicatedDatabase`.
+    /// - Throws: GRDB's `DatabaseError` if the database cannot be opened.
+    public static func grdb(
+        path: String,
+        configuration: Configuration = Configuration(),
+        apply: @escaping @Sendable (_ db: Database, _ write: OutstandingWrite) throws -> [UInt8]?
+    ) throws -> Self {
+        var configuration = configuration
+        // Holdfast sends BEGIN and COMMIT in separate accesses, for which GRDB would otherwise end the process.
+        configuration.allowsUnsafeTransactions = true
+        configuration.journalMode = .wal
+        if case .immediateError = configuration.busyMode { configuration.busyMode = .timeout(10) }
+        let queue = try DatabaseQueue(path: path, configuration: configuration)
+        // GRDB's WAL mode lowers this setting, with which a power failure could undo confirmed commits.
+        try queue.writeWithoutTransaction { try $0.execute(sql: "PRAGMA synchronous = FULL") }
+        var backend = Self(
+            connection: { sql in try await queue.writeWithoutTransaction { try String.fetchAll($0, sql: sql) } },
+            apply: { write in try await queue.writeWithoutTransaction { try apply($0, write) } }
+        )
+        backend.isTransient = { error in (error as? DatabaseError).map { transientCodes.contains($0.resultCode) } }
+        return backend
+    }
+}
+#endif  // GRDB
