@@ -108,11 +108,14 @@ def soak(d: Deployment, seconds: float, seed: int) -> None:
     # A mark could have cleared between two rounds.
     marks = sum(log.read_text().count("differs from the log") for log in d.root.glob("*.log"))
     assert not marks, f"a region was marked {marks} times"
+    d.operate("replication verify")
+    alarms = sum(log.read_text().count("rows differ") for log in d.root.glob("*.log"))
+    assert not alarms, f"different rows were reported {alarms} times"
     epoch = json.loads(d.tool("region plan", "--format", "json").stdout)["epoch"]
     print(f"Faults: {', '.join(f'{count} x {kind}' for kind, count in sorted(faults.items()))}. Epoch {epoch}.")
     print(f"{clients.decided} requests were decided; the longest wait was {clients.longest_wait:.1f} s.")
     print(f"All {rows} rows are equal, and each of {len(clients.transfers)} transfers has the reported effect.")
-    print("No region was marked as needing a resync.")
+    print("No region was marked as needing a resync, or reported as different.")
 
 
 def main() -> None:

@@ -22,26 +22,32 @@ public struct Change: Decodable, Sendable {
     public init(json: some Sequence<UInt8>) throws { self = try JSONDecoder().decode(Self.self, from: Data(json)) }
 
     /// Makes the change; a violated constraint refuses all of it.
-    public func apply(on database: Connection) async throws {
+    ///
+    /// Returns the new balance if the change is to an account.
+    @discardableResult
+    public func apply(on database: Connection) async throws -> String? {
         let amount = Int64(amount ?? 0)
         switch op {
         case "put":
             let upsert = "INSERT INTO profiles VALUES ($1, $2, $3) ON CONFLICT (id) DO UPDATE SET name = $2, email = $3"
             try await database.run(upsert, id, name ?? "", email ?? "\(id)@example.org")
         case "delete": try await database.run("DELETE FROM profiles WHERE id = $1", id)
-        case "add": try await add(amount, to: id, database)
+        case "add": return try await add(amount, to: id, database)
         case "transfer", "split":
-            try await add(-amount, to: id, database)
-            try await add(amount, to: to ?? "", database)
+            let debited = try await add(-amount, to: id, database)
+            let credited = try await add(amount, to: to ?? "", database)
+            return to == id ? credited : debited
         case "verify" where Self.version >= 2:
             try await database.run("UPDATE profiles SET name = name || ' (verified)' WHERE id = $1", id)
         default: throw DatabaseError(description: "unknown operation \(op)")
         }
+        return nil
     }
 
-    private func add(_ amount: Int64, to account: String, _ database: Connection) async throws {
+    private func add(_ amount: Int64, to account: String, _ database: Connection) async throws -> String? {
         try await database.run("INSERT INTO accounts VALUES ($1, 0) ON CONFLICT (id) DO NOTHING", account)
-        try await database.run("UPDATE accounts SET balance = balance + $2 WHERE id = $1", account, String(amount))
+        let update = "UPDATE accounts SET balance = balance + $2 WHERE id = $1 RETURNING balance"
+        return try await database.run(update, account, String(amount)).first
     }
 }
 

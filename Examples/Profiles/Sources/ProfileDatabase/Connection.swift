@@ -6,6 +6,8 @@ import Foundation
 public struct DatabaseError: Error, CustomStringConvertible {
     /// The database's message.
     public let description: String
+    /// Whether the same statement may succeed later, as after a deadlock, a timeout or a lost connection.
+    public var isTransient = false
 }
 
 /// One connection to SQLite or PostgreSQL.
@@ -20,7 +22,7 @@ public final class Connection: @unchecked Sendable {
     public init(_ place: String) throws {
         if place.hasPrefix("host=") {
             postgres = PQconnectdb(place + " options=-cclient_min_messages=error")
-            guard PQstatus(postgres) == CONNECTION_OK else { throw failure }
+            guard PQstatus(postgres) == CONNECTION_OK else { throw failure(of: nil) }
         } else {
             guard sqlite3_open(place, &sqlite) == SQLITE_OK else { throw failure }
             sqlite3_busy_timeout(sqlite, 10_000)
@@ -52,10 +54,16 @@ public final class Connection: @unchecked Sendable {
     }
 
     private var failure: DatabaseError {
-        DatabaseError(
-            description: postgres == nil
-                ? String(cString: sqlite3_errmsg(sqlite)) : String(cString: PQerrorMessage(postgres))
-        )
+        let rejections = [SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_MISMATCH, SQLITE_TOOBIG]
+        let isTransient = !rejections.contains(sqlite3_errcode(sqlite))
+        return DatabaseError(description: String(cString: sqlite3_errmsg(sqlite)), isTransient: isTransient)
+    }
+
+    private func failure(of result: OpaquePointer?) -> DatabaseError {
+        // An error without a SQLSTATE is one of the connection, whose class is 08.
+        let state = PQresultErrorField(result, Int32(UInt8(ascii: "C"))).map { String(cString: $0) } ?? "08"
+        let isTransient = ["08", "25006", "40", "53", "55P03", "57", "58"].contains(where: state.hasPrefix)
+        return DatabaseError(description: String(cString: PQerrorMessage(postgres)), isTransient: isTransient)
     }
 
     private func runOnPostgres(_ sql: String, _ values: [String]) throws -> [String] {
@@ -76,7 +84,7 @@ public final class Connection: @unchecked Sendable {
             PQclear(result)
             for copy in copies { free(copy) }
         }
-        guard [PGRES_COMMAND_OK, PGRES_TUPLES_OK].contains(PQresultStatus(result)) else { throw failure }
+        guard [PGRES_COMMAND_OK, PGRES_TUPLES_OK].contains(PQresultStatus(result)) else { throw failure(of: result) }
         return (0..<PQntuples(result)).map { String(cString: PQgetvalue(result, $0, 0)) }
     }
 

@@ -6,6 +6,7 @@ struct Settings {
     static let usage = """
         usage: profiles REGION DIRECTORY STORE_REGION REGION=PORT...
         All regions listen on 127.0.0.1, and the first one is the first primary. Environment:
+          COMPARE   'off' leaves this region out of the comparison of rows
           DATABASE  a connection string for PostgreSQL that begins with host=; default: DIRECTORY/data.sqlite
           PORT      the port to listen on, for a second process of a region
           REPLICAS  the URLs of holdfast-node's route /link, separated by commas, instead of a store in STORE_REGION
@@ -19,6 +20,7 @@ struct Settings {
     let links: [URL]
     let database: String
     let port: UInt16
+    let comparesRows: Bool
 
     init?(_ arguments: [String], _ environment: [String: String]) {
         guard arguments.count > 4, let region = try? RegionID(arguments[1]), let home = try? RegionID(arguments[3])
@@ -40,5 +42,6 @@ struct Settings {
         links = replicas ?? (region == home ? [] : [homeURL.appending(path: "link")])
         (self.region, directory, self.regions, self.urls, self.port) = (region, arguments[2], regions, urls, port)
         database = environment["DATABASE"] ?? directory + "/data.sqlite"
+        comparesRows = environment["COMPARE"] != "off"
     }
 }

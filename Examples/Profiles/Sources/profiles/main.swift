@@ -18,8 +18,13 @@ guard let settings = Settings(CommandLine.arguments, ProcessInfo.processInfo.env
 // Holdfast runs its transactions on the first connection, so reads need another one.
 let (writer, reader) = (try Connection(settings.database), try Connection(settings.database))
 for statement in Change.schema + ReplicatedDatabase.schema { try await writer.run(statement) }
-let query: RegionService.Query = { [writer] in try await writer.run($0) }
-let apply: ReplicatedDatabase.Change = { [writer] in try await Change(json: $0.value).apply(on: writer) }
+var backend = ReplicatedDatabase.Backend(
+    connection: { [writer] in try await writer.run($0) },
+    apply: { [writer] in try await Change(json: $0.value).apply(on: writer).map { Array($0.utf8) } }
+)
+backend.isTransient = { ($0 as? DatabaseError)?.isTransient }
+backend.requestRetentionMilliseconds = 7 * 86_400_000
+backend.comparesRows = settings.comparesRows
 
 let replicated: ReplicatedDatabase
 if settings.links.isEmpty {
@@ -38,46 +43,47 @@ if settings.links.isEmpty {
         exit(1, saying: "\(error)")
     }
     let sinks = settings.urls.mapValues { HTTPSink(url: $0.appending(path: "writes")) }
-    replicated = ReplicatedDatabase(controller, sinks: sinks, connection: query, change: apply)
+    replicated = ReplicatedDatabase(controller, sinks: sinks, backend: backend)
 } else {
     let link = HTTPLink(urls: settings.links)
-    replicated = ReplicatedDatabase(settings.region, controller: link, connection: query, change: apply)
+    replicated = ReplicatedDatabase(settings.region, controller: link, backend: backend)
 }
 
-@Sendable func response(_ status: HTTPStatusCode, _ body: some Sequence<UInt8> = []) -> HTTPResponse {
-    HTTPResponse(statusCode: status, headers: [.contentType: "text/plain; charset=utf-8"], body: Data(body))
+@Sendable func response(_ status: Int, _ body: some Sequence<UInt8> = []) -> HTTPResponse {
+    HTTPResponse(
+        statusCode: HTTPStatusCode(status, phrase: status < 400 ? "OK" : "Error"),
+        headers: [.contentType: "text/plain; charset=utf-8"],
+        body: Data(body)
+    )
 }
 
 let routes = ClosureHTTPHandler { [replicated, reader] request in
     let (path, body) = (request.path.split(separator: "/").map(String.init), try await request.bodyData)
-    do {
-        switch (request.method, path.first, path.count) {
-        // POST /changes/REQUEST. The client chooses the ID, and repeats the request in any region after a 503.
-        case (.POST, "changes", 2):
-            let isRepeated = (try? await reader.hasRequest(path[1])) == true
-            do {
-                let index = try await replicated.submit(request: path[1], key: try Change(json: body).id, value: body)
-                return response(isRepeated ? .ok : .created, "\(index)".utf8)
-            } catch let refusal where !(refusal is HoldfastError) {
-                return response(.conflict, "\(refusal)".utf8)
-            }
-        // GET /profiles/ID. To read its own write, a client adds ?after=INDEX, or /REQUEST if it has only the ID.
-        case (.GET, "profiles", 2...3):
-            if let index = request.query["after"].flatMap({ UInt64($0) }) { try await replicated.wait(for: index) }
-            if path.count == 3, try await !reader.hasRequest(path[2], within: 2000) {
-                return response(.serviceUnavailable)
-            }
-            return try await reader.name(ofProfile: path[1]).map { response(.ok, $0.utf8) } ?? response(.notFound)
-        // The two routes between the regions. In production, let only your own regions reach them.
-        case (.POST, "writes", 1): return response(.ok, try await replicated.receive(body))
-        case (.POST, "link", 1): return response(.ok, await replicated.answer(body))
-        default: return response(path.isEmpty ? .ok : .notFound)
+    switch (request.method, path.first, path.count) {
+    // POST /changes/REQUEST. The client chooses the ID, and repeats the request in any region after a 503.
+    case (.POST, "changes", 2):
+        do {
+            let confirmed = try await replicated.execute(request: path[1], key: try Change(json: body).id, value: body)
+            var success = response(confirmed.isRepeated ? 200 : 201, "\(confirmed.index)".utf8)
+            success.headers[HTTPHeader("Balance")] = confirmed.result.map { String(decoding: $0, as: UTF8.self) }
+            return success
+        } catch {
+            return response(error.submitStatus, "\(error)".utf8)
         }
-    } catch let error as HoldfastError where path.first != "writes" {
-        let isInvalid = error.code == .tooLarge || error.code == .invalidConfiguration
-        return response(isInvalid ? .badRequest : .serviceUnavailable, error.message.utf8)
-    } catch {
-        return response(.internalServerError, "\(error)".utf8)
+    // GET /profiles/ID. To read its own write, a client adds ?after=INDEX, or /REQUEST if it has only the ID.
+    case (.GET, "profiles", 2...3):
+        do {
+            if let index = request.query["after"].flatMap({ UInt64($0) }) { try await replicated.wait(for: index) }
+            if path.count == 3, try await !reader.hasRequest(path[2], within: 2000) { return response(503) }
+            return try await reader.name(ofProfile: path[1]).map { response(200, $0.utf8) } ?? response(404)
+        } catch {
+            return response(503, "\(error)".utf8)
+        }
+    // The two routes between the regions. In production, let only your own regions reach them.
+    case (.POST, "writes", 1), (.POST, "link", 1):
+        let reply = await replicated.respond(to: body)
+        return response(reply.status, reply.body)
+    default: return response(path.isEmpty ? 200 : 404)
     }
 }
 let server = HTTPServer(
