@@ -60,6 +60,13 @@ groups:
           summary: "Region {{ $labels.region }} needs a resynchronisation: it may be missing writes that are not in its queue."
           page: Runbook.md#a-region-needs-a-resync
 
+      - alert: HoldfastRowsDiffer
+        expr: max by (job, region, table, range) (holdfast_rows_differ) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The rows of region {{ $labels.region }} differ from those of other regions{{ if $labels.table }} in table {{ $labels.table }} ({{ $labels.range }}){{ end }}."
+          page: Runbook.md#the-databases-differ
+
       - alert: HoldfastReplayPaused
         expr: max by (job, region) (holdfast_paused) == 1
         for: 5m

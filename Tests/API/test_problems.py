@@ -22,6 +22,7 @@ OWN_WORDS = {
     "nearLimit": "of at most",
     "needsResync": "are missing",
     "paused": "is paused",
+    "rowsDiffer": "table 't' (id > 1)",
     "silent": "and failed",
 }
 
@@ -112,6 +113,14 @@ class ProblemTest(RestoringTest):
         plain, logged = self.local(name="s-2"), self.local(name="wal-2")
         self.reported(plain, "awaitsPrimary", 1)
         self.reported(logged, "database", 1)
+
+    def test_rows_that_differ(self) -> None:
+        self.unpack("wal-compared")
+        node = self.local(name="wal-compared")
+        self.reported(node, "rowsDiffer", 1)
+        self.assertIn("table 't' (id > 1)", str(node.get("/overview").json["problems"]))
+        self.assertEqual(node.metrics()['holdfast_rows_differ{region="eu",table="t",range="id > 1"}'], 1)
+        self.assertEqual(node.metrics()['holdfast_region_problem{region="eu",problem="rowsDiffer"}'], 1)
 
     def test_a_replica_without_a_source_for_its_state(self) -> None:
         tool("init", "s", "--local", "us", "--regions", "us,eu")

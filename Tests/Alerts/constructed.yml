@@ -55,3 +55,21 @@ tests:
       - expr: max by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 13m
         exp_samples: [{"labels": "{alertname=\"HoldfastCertificateExpires\"}", "value": 1}]
+  - name: the rows of one region differ
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_rows_differ{job="holdfast",instance="r1",region="us"}', values: '0x5'}
+      - {series: 'holdfast_rows_differ{job="holdfast",instance="r1",region="eu",table="seats",range="id > 7"}', values: '_x2 1x3'}
+    alert_rule_test:
+      - {alertname: HoldfastRowsDiffer, eval_time: 1m, exp_alerts: []}
+      - alertname: HoldfastRowsDiffer
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast, region: eu, table: seats, range: "id > 7"}
+            exp_annotations:
+              summary: "The rows of region eu differ from those of other regions in table seats (id > 7)."
+              page: Runbook.md#the-databases-differ
+    promql_expr_test:
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{"labels": "{alertname=\"HoldfastRowsDiffer\"}", "value": 1}]

@@ -61,6 +61,8 @@ struct Run: AsyncParsableCommand {
         completion: .file()
     )
     var config: String?
+    @Flag(help: "Under write-ahead replication, leave the readmission of demoted regions to an operator.")
+    var noReadmit = false
     @OptionGroup(title: "Regions (each option can be repeated)")
     var regions: RegionOptions
     @OptionGroup(title: "TLS and tokens of the HTTP API")
@@ -128,6 +130,7 @@ struct Run: AsyncParsableCommand {
             gate: StartupGate(name),
             configuration: file,
             deliveries: Deliveries(file.receivers, logger),
+            readmits: !noReadmit,
             certificates: [credentials.certificate, replica.certificate].compactMap(\.self),
             logger: logger,
             loops: MultiThreadedEventLoopGroup(numberOfThreads: clients.threadCount)

@@ -10,7 +10,9 @@ package enum ProblemKind: String, CaseIterable, Sendable {
     // The node.
     case starting, storeUnusable, diskFull, diskLow, exposed, credentials, configuration, certificate
     // A region.
-    case silent, awaitsReadmission, paused, noAddress, sendsFail, nearLimit, deadLetters, needsResync, database
+    case silent, awaitsReadmission, paused, noAddress, sendsFail, nearLimit, deadLetters, needsResync
+    // A region's database, under write-ahead replication.
+    case database, rowsDiffer
 
     /// The fraction of a limit from which its use is a problem.
     package static let limitUseMax = 0.8

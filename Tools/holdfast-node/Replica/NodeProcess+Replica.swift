@@ -45,7 +45,7 @@ extension NodeProcess {
     private func serve(_ machine: FailoverStateMachine, _ log: EtcdLog, _ options: ReplicaOptions) async throws {
         let cluster = cluster(on: log)
         let replica = Replica(machine, log, transport: cluster.snapshots, options: options) { replica in
-            try await RegionReplays(ReplicatedController(replica).target, member: name, deliveries, shutdown).run()
+            try await deliver(from: ReplicatedController(replica).target)
         }
         let controller = ReplicatedController(replica)
         let ownName = NodeName(

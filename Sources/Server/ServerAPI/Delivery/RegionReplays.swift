@@ -8,17 +8,28 @@ package struct RegionReplays: Sendable {
     private let member: String
     private let deliveries: Deliveries
     private let shutdown: Shutdown
+    private let readmits: Bool
 
     private static let pollInterval = Duration.milliseconds(200)
 
     /// Creates the replays of one node; `member` is the node's name, which receivers get in `Holdfast-Member`.
-    package init(_ target: any ControlTarget, member: String, _ deliveries: Deliveries, _ shutdown: Shutdown) {
+    ///
+    /// With `readmits`, the demoted regions of a write-ahead deployment are readmitted once they have caught up.
+    package init(
+        _ target: any ControlTarget,
+        member: String,
+        _ deliveries: Deliveries,
+        _ shutdown: Shutdown,
+        readmits: Bool
+    ) {
         (self.target, self.member, self.deliveries, self.shutdown) = (target, member, deliveries, shutdown)
+        self.readmits = readmits
     }
 
     /// Runs until the task is cancelled; regions and receivers can be added, changed and removed meanwhile.
     package func run() async throws {
         try await withThrowingDiscardingTaskGroup { group in
+            if readmits { group.addTask { while await Self.pause() { await readmit() } } }
             var (started, reported): (Set<RegionID>, [String]) = ([], [])
             repeat {
                 let receivers = deliveries.receivers.current
@@ -40,6 +51,14 @@ package struct RegionReplays: Sendable {
                 reported = missing
             } while await Self.pause()
         }
+    }
+
+    private func readmit() async {
+        // Without a write-ahead log, a demoted region can hold writes that no other region has, so an operator decides.
+        guard target.machine?.statuses.contains(where: \.awaitsReadmission) == true,
+            (try? await target.store.read { $0.superblock.hasWAL }) == true
+        else { return }
+        await target.readmitReturned()
     }
 
     /// Delivers to the region's receiver, and restarts the replay whenever the receiver's configuration changes.

@@ -68,6 +68,8 @@ package struct ClusterStatus: Decodable {
         var isAwaited: Bool
         /// What is wrong, as the rest of a sentence that begins with "Its database"; nil if nothing is.
         var finding: String?
+        /// Where its rows differ, as the rest of a sentence that begins with "Its rows"; nil if none is known to.
+        var rowDifference: String?
     }
 
     struct Delivery: Decodable {

@@ -21,7 +21,7 @@ extension NodeAPI {
         let stored = try await backend.target?.store.read { (view) throws(HoldfastError) in try QueueMetrics(view) }
         stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time)
         addDeployment(view, to: &exposition)
-        addProblems(view, to: &exposition)
+        addProblems(view, stored?.comparison, to: &exposition)
         if let disk = try? FileSystem.space(at: backend.path) {
             exposition.add("holdfast_disk_free_bytes", "The free space on the disk of this node.", disk.free)
             exposition.add("holdfast_disk_size_bytes", "The total size of this node's disk.", disk.total)
@@ -90,12 +90,13 @@ extension NodeAPI {
         )
     }
 
-    private func addProblems(_ view: ReplicaView, to exposition: inout Exposition) {
+    private func addProblems(_ view: ReplicaView, _ comparison: ComparisonReport?, to exposition: inout Exposition) {
         let sends = deliveries.all(view.queues)
         var samples: [([(String, String)], Exposition.Value)] = []
         for queue in view.queues {
             guard let status = try? view.machine?.status(of: queue.region) else { continue }
             var health = Health.Region(status, queue, now: backend.time)
+            health.rowDifference = comparison?.diagnosis(of: queue.region)
             if backend.isSending {
                 let delivery = sends.first { $0.region == queue.region }
                 (health.lacksAddress, health.isFailing) = (

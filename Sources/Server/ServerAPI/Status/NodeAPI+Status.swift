@@ -52,7 +52,9 @@ extension NodeAPI {
 
     private func regions(_ view: ReplicaView, _ sends: [String: JSON]?) async throws -> [JSON] {
         guard let machine = view.machine, let store = backend.target?.store else { return [] }
-        let wal = try await store.read { (view) throws(HoldfastError) in try view.wal() }
+        let (wal, comparison) = try await store.read { (view) throws(HoldfastError) in
+            (try view.wal(), try view.superblock.comparisonReport())
+        }
         let (awaited, now) = (wal?.awaited(among: view.queues.map(\.region)) ?? [], backend.time)
         var regions: [JSON] = []
         for queue in view.queues {
@@ -61,6 +63,7 @@ extension NodeAPI {
                 return [
                     "isAwaited": isAwaited,
                     "finding": isAwaited || queue.needsResync ? wal.diagnosis(of: queue.region) : nil,
+                    "rowDifference": comparison.diagnosis(of: queue.region),
                 ]
             }
             let delivery = sends?[queue.region.rawValue]

@@ -200,7 +200,7 @@ extension ClusterStatus {
         let resync = database(region, address) ?? (awaitsPrimary == true ? nil : ifFound(.needsResync, resync))
         return [
             silence, ifFound(.awaitsReadmission, readmission), delivery, ifFound(.nearLimit, limit),
-            ifFound(.deadLetters, dead), resync,
+            ifFound(.deadLetters, dead), resync, rows(region, address),
         ]
         .compactMap(\.self)
     }
@@ -338,6 +338,15 @@ extension ClusterStatus {
                 ? "\(region.region) has 1 dead letter. It is not sent until you retry it."
                 : "\(region.region) has \(region.dead) dead letters. They are not sent until you retry them.",
             next: "curl \(quoted(address + "/dlq?region=\(region.region)"))"
+        )
+    }
+
+    private func rows(_ region: Region, _ address: String) -> Problem? {
+        guard let difference = region.database?.rowDifference else { return nil }
+        return Problem(
+            .rowsDiffer,
+            text: "The rows of \(region.region) \(printable(difference)). Replication continues.",
+            next: "holdfast replication status \(quoted(address))"
         )
     }
 
