@@ -35,7 +35,7 @@ CHANGED: list[tuple[str, str]] = [
     # New parameters and members.
     (", epoch, primaryIsOff. Nothing", ", epoch, primaryIsOff, reason. Nothing"),
     ("bytesMax, force.", "bytesMax, force, add, remove."),
-    ("'lease' and 'append'.", "'lease', 'append', 'wal-start' and 'wal-append'."),
+    ("'lease' and 'append'.", "'lease', 'lead', 'append', 'wal-start' and 'wal-append'."),
     ("See the guide 'Run on etcd'.", "GET /openapi.json lists the routes."),
     # Advice names a region with --region.
     ("holdfast region fail s us --if-epoch", "holdfast region fail s --region us --if-epoch"),

@@ -141,7 +141,7 @@ struct RowComparison {
         for difference in report.differences
         where known.insert([difference.region.rawValue, difference.table]).inserted {
             target.logger.error(
-                "The region's rows differ from those of other regions; see 'holdfast replication status'",
+                "The region's rows differ from those of other regions; see 'holdfast replication status STORE'",
                 metadata: [
                     "holdfast.region": "\(difference.region)", "holdfast.table": "\(printable(difference.table))",
                 ]
