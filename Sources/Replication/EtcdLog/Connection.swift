@@ -83,7 +83,8 @@ final class Connection: Sendable {
                 request: StreamingClientRequest(metadata: call.metadata) { writer in
                     sent.set()
                     try await writer.write(request)
-                    while true { try await Task.sleep(for: .seconds(3600)) }
+                    // Keep the stream open. A cancelled sleep holds its memory until its deadline, so it must be short.
+                    while true { try await Task.sleep(for: .seconds(10)) }
                 },
                 descriptor: method.descriptor,
                 serializer: ProtobufSerializer<Request>(),
