@@ -402,7 +402,7 @@ MUTANTS = [
         "R4: a request is confirmed before the commit",
         WAL + "WALWriter.swift",
         "            return results\n",
-        "if ON { for request in batch { request.finish(.success(0)) } }\n@",
+        "if ON { for one in batch { one.finish(.success(.init(index: 0, result: nil, isRepeated: false))) } }\n@",
         "WALWriteTests/failedCommit",
     ),
     (
