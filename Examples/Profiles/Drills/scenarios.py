@@ -171,7 +171,7 @@ def schema(d: Deployment) -> None:
     d.start("us", APP_VERSION="2")
     d.write("put", "ann", name="Ann")
     assert d.write("verify", "ann") == "us"
-    until("doctor reports the refused write", lambda: "has rejected the write" in d.tool("doctor").stdout)
+    until("doctor reports the refused write", lambda: "is stuck after log index" in d.tool("doctor").stdout)
     assert not d.regions_in("needsResync")
     for region in ("eu", "ap"):
         d.stop(region, signal.SIGTERM)
