@@ -56,19 +56,3 @@ extension ReplicaSpace {
         ["freeBytes": freeBytes, "totalBytes": totalBytes, "reserveBytes": reserveBytes, "isWaiting": isWaiting]
     }
 }
-
-/// Returns the result of `body`, or cancels it and returns nil if it does not finish within the timeout.
-package func within<Value: Sendable>(
-    _ milliseconds: Int64,
-    _ body: @escaping @Sendable () async -> Value?
-) async -> Value? {
-    await withTaskGroup(of: Value?.self) { group in
-        group.addTask { await body() }
-        group.addTask {
-            try? await Task.sleep(for: .milliseconds(milliseconds))
-            return nil
-        }
-        defer { group.cancelAll() }
-        return await group.next() ?? nil
-    }
-}

@@ -1,4 +1,5 @@
 internal import Holdfast
+private import Platform
 internal import RaftApply
 internal import TextFormats
 
