@@ -27,6 +27,8 @@ package final class ReplayStore: Sendable {
     let catalog: Lock<StoreCatalog>
     /// Wakes tasks when queues have changed.
     package var signal: QueueSignal { groupCommit.signal }
+    /// How long the store's disk operations are taking.
+    package var disk: DiskWatch { groupCommit.disk }
     /// Counts the heartbeats of each region, and wakes the replays that wait for one.
     package let heartbeats = QueueSignal()
     /// For each region whose queue a replay or a drain has claimed for exclusive use, the random number that identifies

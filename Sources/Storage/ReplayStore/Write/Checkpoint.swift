@@ -139,14 +139,17 @@ final class RunningCheckpoint: Sendable {
         through record: UInt64,
         after last: UInt64,
         _ databases: [Table: Database],
-        _ environment: Environment
+        _ environment: Environment,
+        _ disk: DiskWatch
     ) throws(SystemError) {
         self.record = record
         // The thread holds the environment unowned so that it is never the one to close it: the store may have been
         // reopened by the time the thread exits.
         try startThread(name: "holdfast-save") { [result, end, unowned environment] in
-            let outcome = Result { () throws(Checkpoint.Failure) in
-                _ = try Checkpoint.write(memtable, after: last, databases, environment)
+            let outcome = disk.timeCheckpoint {
+                Result { () throws(Checkpoint.Failure) in
+                    _ = try Checkpoint.write(memtable, after: last, databases, environment)
+                }
             }
             result.withLock { $0 = outcome }
             end.signal()

@@ -26,6 +26,7 @@ final class GroupCommit: Sendable {
     let signal = QueueSignal()
     /// The error of the last append if it failed for lack of disk space; otherwise nil.
     let spaceRefusal = Lock<HoldfastError?>(nil)
+    let disk = DiskWatch()
 
     /// Stages work for the next transaction; returns an error if the store is closing or poisoned.
     ///
@@ -44,13 +45,13 @@ final class GroupCommit: Sendable {
             return (nil, staged.takeWake(), nil)
         }
         if wakes { wake.signal() }
-        if let work { perform(work) }
+        if let work { perform(work, isOnCallersThread: true) }
         return error
     }
 
     /// Runs a transaction on the current thread, which is either the writer thread or a caller's.
-    func perform(_ work: Work) {
-        let next = transactor.withLock { $0?.perform(work) }
+    func perform(_ work: Work, isOnCallersThread: Bool) {
+        let next = transactor.withLock { $0?.perform(work, isOnCallersThread: isOnCallersThread) }
         let wakes = staged.withLock { staged in
             staged.goOn(next ?? Transactor.Next())
             return staged.takeWake()

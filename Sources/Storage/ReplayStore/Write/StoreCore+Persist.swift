@@ -239,7 +239,7 @@ extension StoreCore {
     }
 
     /// Starts a background checkpoint of all changes so far.
-    func startCheckpoint() {
+    func startCheckpoint(timedBy disk: DiskWatch) {
         var changes = memtable
         for row in journalRows(journal.id, after: lastTransaction) { changes.apply(row) }
         // Called for its side effect: if another program is copying the store, this pins the current commit's pages.
@@ -250,7 +250,8 @@ extension StoreCore {
                 through: journal.last,
                 after: stored.number,
                 stored.databases,
-                environment
+                environment,
+                disk
             )
         } catch {
             // No thread could be started; the next transaction tries again.

@@ -50,7 +50,7 @@ final class Transactor: @unchecked Sendable {
     static func run(_ groupCommit: GroupCommit, _ core: StoreCore) {
         let transactor = Transactor(groupCommit, core)
         groupCommit.transactor.withLock { $0 = transactor }
-        while let work = groupCommit.take() { groupCommit.perform(work) }
+        while let work = groupCommit.take() { groupCommit.perform(work, isOnCallersThread: false) }
         groupCommit.transactor.withLock { $0 = nil }
     }
 
@@ -75,20 +75,19 @@ final class Transactor: @unchecked Sendable {
     // MARK: Transactions
 
     /// Runs one batch, and then starts a background checkpoint if one is due.
-    func perform(_ work: GroupCommit.Work) -> Next {
+    func perform(_ work: GroupCommit.Work, isOnCallersThread: Bool) -> Next {
+        groupCommit.disk.beginTransaction(isOnCallersThread: isOnCallersThread)
         resumedCallers = 0
         runAll(work)
         // Small blocks are normally merged before a checkpoint. A batch that only removes data skips the merge, which
         // would temporarily need more space.
         if core.isCheckpointDue, !core.isMergeDue || work.onlyRemoves, groupCommit.staged.withLock({ $0.poison == nil })
         {
-            core.startCheckpoint()
+            core.startCheckpoint(timedBy: groupCommit.disk)
         }
-        return Next(
-            canBeLed: canBeLed,
-            callers: resumedCallers,
-            waitsUntil: System.monotonicNanoseconds + 2 * commitNanoseconds
-        )
+        let now = System.monotonicNanoseconds
+        groupCommit.disk.endTransaction(at: now)
+        return Next(canBeLed: canBeLed, callers: resumedCallers, waitsUntil: now + 2 * commitNanoseconds)
     }
 
     /// Runs the batch as one transaction, or call by call if the disk is nearly full.
@@ -212,8 +211,9 @@ final class Transactor: @unchecked Sendable {
         if let nanoseconds = ended.commitNanoseconds {
             commitNanoseconds = nanoseconds
             // Track the minimum: one fast commit lowers the estimate at once, but a slow one raises it by at most an
-            // eighth.
-            usualNanoseconds = usualNanoseconds.map { min(nanoseconds, $0 + $0 / 8) } ?? nanoseconds
+            // eighth. Only a commit that is far too slow for a caller's thread moves the next one off it at once.
+            let usual = usualNanoseconds ?? nanoseconds
+            usualNanoseconds = min(nanoseconds, max(usual + usual / 8, nanoseconds / 256))
             metrics.committed(
                 calls: work.controls.count + work.appends.count,
                 nanoseconds: System.monotonicNanoseconds - started,
