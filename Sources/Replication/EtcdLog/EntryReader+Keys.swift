@@ -31,7 +31,9 @@ extension EntryReader {
     /// - Returns: True if a trim may have deleted undelivered entries. In that case,
     ///   `LogDelivery/compacted(through:)` has been delivered, and the reader must stop.
     func readKeys() async throws -> Bool {
-        let last = progress.withLock { $0.last }
+        guard try await !hasBeenTrimmed() else { return true }
+        let (last, delivered) = progress.withLock { ($0.last, $0.entry?.index) }
+        var hasDelivered = delivered == nil
         var found: [Listed] = []
         var place = 0
         var end: UInt64?
@@ -42,11 +44,15 @@ extension EntryReader {
             for entry in page {
                 let index = UInt64(entry.modRevision)
                 place += 1
+                hasDelivered = hasDelivered || index == delivered
                 guard index > last, index <= limit else { continue }
                 found.append(Listed(index: index, key: Key(bytes: Array(entry.key)), place: place))
             }
         }
         guard try await !hasBeenTrimmed() else { return true }
+        if let delivered, !hasDelivered, try await log.trimmedIndex() < delivered {
+            throw Self.wentBack("entry \(delivered) was read, but is not in the log")
+        }
         found.sort { $0.index < $1.index }
         var rest = found[...]
         var requests = 1

@@ -73,6 +73,8 @@ struct EntryReader: Sendable {
             guard failure.isRetryable else { throw failure.unavailable }
             log.cluster.logging.watchEnded(connection.endpoint, failure.message)
             log.cluster.moveOn(from: connection, failure)
+            // Resume at the last delivered entry, not at a later revision, so that this entry is verified.
+            progress.withLock { $0.last = $0.entry?.index ?? $0.last }
             if progress.withLock({ $0.messages }) > before { pause = Cluster.pauses.first }
             try await Task.sleep(for: pause * Double.random(in: 0.5...1))
             pause = min(pause * 2, Cluster.pauses.last)
@@ -113,7 +115,7 @@ struct EntryReader: Sendable {
         return head
     }
 
-    private static func wentBack(_ what: String) -> HoldfastError {
+    static func wentBack(_ what: String) -> HoldfastError {
         HoldfastError(
             code: .logWentBack,
             message: "\(what): etcd was restored from an older state, or it is another cluster."

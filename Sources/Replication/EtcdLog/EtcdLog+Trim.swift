@@ -1,6 +1,7 @@
 #if Etcd
 internal import EtcdProtocol
 internal import FoundationEssentials
+internal import Platform
 internal import RaftApply
 public import ReplayStore
 internal import SwiftProtobuf
@@ -9,14 +10,14 @@ extension EtcdLog {
     /// The maximum number of keys per deletion, which is small because etcd reads each key to check its revision.
     private static let keysAtOnce: Int64 = 128
     /// How long a member may take to defragment.
-    private static let defragmentTimeout = Duration.seconds(300)
+    static let defragmentTimeout = Duration.seconds(300)
 
     /// Deletes the entries up to `index`.
     ///
     /// The call first records in the key `trimmed` that entries up to `index` may be deleted. It then deletes them one
     /// page at a time, in transactions that check that none of the keys was written after `index`. Finally, it compacts
     /// etcd's history at revision `index + 1`. It cannot compact further, because a reader that has reached `index`
-    /// starts its watch at that revision. The deleted entries therefore occupy space until the next trim compacts them.
+    /// starts its watch at that revision. The deleted entries therefore occupy space until the next compaction.
     /// etcd then reuses the space, and ``defragment()`` returns it to the file system.
     ///
     /// The call is idempotent: several members may make it at once, and it can be retried after an error. An index
@@ -90,6 +91,27 @@ extension EtcdLog {
                 ]
             }
         ).succeeded
+    }
+
+    /// Compacts etcd's history, but keeps at least the revisions of the last `milliseconds`.
+    ///
+    /// The key `compaction` pairs a time with a revision. Whichever member finds that time old enough compacts at that
+    /// revision, and writes the key again. The schedule is thus stored in etcd, and no restart can postpone it. Entries
+    /// are not affected, because a compaction keeps the current value of every key.
+    ///
+    /// - Throws: `HoldfastError`, with `outcomeUnknown` or `logUnavailable`.
+    public func discardHistory(at now: Int64, olderThan milliseconds: Int64) async throws(HoldfastError) {
+        // A time in the future is from a wrong clock, and must not delay the compaction.
+        func isDue(_ time: Int64?) -> Bool { time.map { (now &- $0).magnitude >= milliseconds } ?? true }
+        func time(_ value: some Collection<UInt8>) -> Int64? { Int64(String(decoding: value, as: UTF8.self)) }
+        guard isDue(compactionTime.withLock { $0 }) else { return }
+        if let mark = try await read(keys.compaction).kvs.first, isDue(time(mark.value)) {
+            do throws(RequestFailure) { try await compact(at: UInt64(max(mark.modRevision, 0))) } catch {
+                throw error.ofWrite
+            }
+        }
+        let kept = try await update(keys.compaction) { isDue($0.flatMap(time)) ? Array("\(now)".utf8) : nil }
+        compactionTime.withLock { $0 = time(kept.value) }
     }
 
     func compact(at index: UInt64) async throws(RequestFailure) {

@@ -22,6 +22,8 @@ public final class EtcdLog: ReplicatedLog {
     let keys: LogKeys
     /// The ID of this process's last leader lease, if revoking it failed because etcd did not respond.
     let unrevoked = Lock<Int64?>(nil)
+    /// The time in the key `compaction` when this process last read or wrote it.
+    let compactionTime = Lock<Int64?>(nil)
 
     /// Creates a log; it connects at the first call.
     ///

@@ -8,6 +8,7 @@ internal import RaftApply
 /// - `log/<session>/<sequence>/<part>`: an entry.
 /// - `head`: written with each entry, so that its revision is the last index.
 /// - `trimmed`: the highest index whose entries may have been deleted.
+/// - `compaction`: a time, at whose revision etcd's history is compacted next.
 /// - `log-id`: random bytes, drawn when the log was created.
 /// - `member/<name>`: a member's report.
 /// - `snapshot`: the manifest of the newest snapshot.
@@ -23,6 +24,8 @@ struct LogKeys: Sendable {
     var head: Key { key("head") }
     /// The key that stores the index through which a trim may have deleted entries.
     var trimmed: Key { key("trimmed") }
+    /// The key whose revision is the target of the next compaction, and whose value is the time of that revision.
+    var compaction: Key { key("compaction") }
     /// The key that stores a random ID, which distinguishes this log from a recreated one with the same prefix.
     var logID: Key { key("log-id") }
     /// The newest snapshot's manifest.
