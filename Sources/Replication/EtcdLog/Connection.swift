@@ -142,7 +142,7 @@ final class Connection: Sendable {
     /// Records a call that got no response, and replaces the client if the member has been unresponsive for too long.
     ///
     /// The old client shuts down gracefully, because one of its calls may be waiting for a slow operation such as a
-    /// defragmentation.
+    /// defragmentation. It is cancelled once no call can be left, or it would retry an unresolvable name for ever.
     private func noteSilence(_ live: Live, since began: ContinuousClock.Instant) {
         let isOver = state.withLock { state in
             guard state.live?.client === live.client else { return false }
@@ -154,7 +154,12 @@ final class Connection: Sendable {
             state.patience = min(state.patience * 2, Self.patience.last)
             return true
         }
-        if isOver { live.client.beginGracefulShutdown() }
+        guard isOver else { return }
+        live.client.beginGracefulShutdown()
+        Task { [task = live.task] in
+            try await Task.sleep(for: EtcdLog.defragmentTimeout)
+            task.cancel()
+        }
     }
 
     private func live() throws -> Live {
@@ -192,6 +197,7 @@ final class Connection: Sendable {
                 config.http2.authority = tls?.serverName
                 config.channelDebuggingCallbacks.onCreateTCPConnection = SocketSetup().prepare
             },
+            resolverRegistry: HostResolver.registry,
             eventLoopGroup: loop
         )
     }

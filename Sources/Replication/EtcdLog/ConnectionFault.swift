@@ -3,6 +3,7 @@ internal import GRPCCore
 internal import Glibc
 internal import NIOCore
 internal import NIOSSL
+internal import Platform
 
 /// A diagnosis of why a member cannot be reached, with advice for the operator.
 struct ConnectionFault: Sendable {
@@ -32,6 +33,12 @@ struct ConnectionFault: Sendable {
         switch error {
         case let error as IOError: unreachable(error.errnoCode, endpoint)
         case ChannelError.connectTimeout: unreachable(ETIMEDOUT, endpoint)
+        case let error as HostLookup.Failure:
+            Self(
+                "The name '\(endpoint.host)' has no address: \(error)",
+                "Correct the endpoints (--etcd), or check DNS.",
+                isUnreachable: true
+            )
         case let error as GreetingHandler.Failure: wrongServer(error, endpoint)
         case is NIOSSLError, is NIOSSLExtraError, is BoringSSLError: security("\(error)", endpoint)
         case let error as RPCError: library(error.message, endpoint)
@@ -117,13 +124,6 @@ struct ConnectionFault: Sendable {
 
     /// Diagnoses an error of the gRPC library from its message, for errors that wrap no typed cause.
     private static func library(_ message: String, _ endpoint: Endpoint) -> Self? {
-        if message.contains("Couldn't resolve address") {
-            return Self(
-                "The name '\(endpoint.host)' has no address",
-                "Correct the endpoints (--etcd), or check DNS.",
-                isUnreachable: true
-            )
-        }
         if message.contains("before completing the HTTP/2 connection preface") {
             return Self(
                 "\(endpoint) closes each connection at once",
