@@ -39,6 +39,8 @@ struct CallFailure: Error {
     let message: String
     /// Advice for the operator, as a sentence; nil if the cause is not known.
     var remedy: String?
+    /// What is wrong in general, as the sentence with which ``advice`` begins.
+    var summary = "etcd is not responding."
 }
 
 extension CallFailure {
@@ -64,7 +66,9 @@ extension CallFailure {
             )
             return
         }
-        guard error.message.hasPrefix("etcdserver: ") else {
+        // etcd's gRPC server enforces the size limit for requests itself, with a message of its own.
+        let isTooLarge = error.code == .resourceExhausted && error.message.contains("larger than max")
+        guard isTooLarge || error.message.hasPrefix("etcdserver: ") else {
             self.init(ofConnection: error, wasSent: wasSent, to: endpoint)
             return
         }
@@ -77,7 +81,7 @@ extension CallFailure {
             case .invalidArgument, .outOfRange, .notFound, .failedPrecondition, .permissionDenied, .unauthenticated,
                 .unimplemented:
                 true
-            case .resourceExhausted: error.message.hasSuffix("too many requests")
+            case .resourceExhausted: isTooLarge || error.message.hasSuffix("too many requests")
             default: false
             }
         let isTemporary =
@@ -85,15 +89,37 @@ extension CallFailure {
             case .invalidArgument: error.message.hasSuffix("revision of auth store is old")
             case .outOfRange, .notFound, .permissionDenied, .unimplemented, .dataLoss: false
             case .failedPrecondition: Self.memberFaults.contains { error.message.hasSuffix($0) }
-            default: true
+            default: !isTooLarge
             }
         self.init(
             effect: isRefused ? .refused : .unknown,
             reason: reason,
             isRetryable: (isTemporary || reason == .badToken) && reason != .noSpace,
-            message: error.message
+            message: error.message,
+            remedy: Self.remedies.first { error.message.contains($0.error) }?.remedy,
+            summary: "etcd cannot serve the request."
         )
     }
+
+    private static let largeRequests =
+        "Start etcd's members with a --max-request-bytes of at least 1572864, the default, because an entry has up to "
+        + "1 MiB."
+    /// The advice for etcd's limits and refusals, by a part of their message.
+    private static let remedies: [(error: String, remedy: String)] = [
+        ("request is too large", largeRequests), ("larger than max", largeRequests),
+        ("too many operations", "Start etcd's members with a higher --max-txn-ops."),
+        ("too many requests", "etcd is overloaded. Check the disks of its members, and its other clients."),
+        ("no leader", "Start a majority of etcd's members, and check the network between them."),
+        ("request timed out", "Check that a majority of etcd's members is running, and check their disks."),
+        ("permission denied", "Grant the user's role access to the prefix, and the role root for compactions."),
+        ("authentication failed", "Check the user and the password."),
+    ]
+
+    /// Whether the failure is a timeout or a lost connection, for which no cause is known.
+    var isUnexplained: Bool { (reason == .deadline || reason == .lost) && remedy == nil }
+
+    /// Whether the error is a normal response of a working cluster.
+    var isServed: Bool { [.compacted, .noSpace, .leaseExists, .leaseGone].contains(reason) }
 
     /// The error messages of a member that cannot serve the request, although another member may.
     ///
@@ -107,7 +133,9 @@ extension CallFailure {
 
     /// Returns a copy of this failure with the message and the remedy of `other`, which describes the cause better.
     func explained(by other: Self) -> Self {
-        Self(effect: effect, reason: reason, isRetryable: isRetryable, message: other.message, remedy: other.remedy)
+        var failure = Self(effect: effect, reason: reason, isRetryable: isRetryable, message: other.message)
+        (failure.remedy, failure.summary) = (other.remedy, other.summary)
+        return failure
     }
 
     private static func reason(_ message: String) -> Reason {
@@ -137,6 +165,7 @@ extension CallFailure {
             message: fault?.cause ?? (isLate ? "\(endpoint) did not answer in time" : "\(endpoint): \(error)"),
             remedy: fault?.remedy
         )
+        if fault?.isUnreachable == false { summary = "The connection to etcd fails." }
     }
 
     /// The message for the user: why the log cannot be reached, and what to do.
@@ -151,9 +180,8 @@ extension CallFailure {
         case .cancelled: "The task was cancelled."
         default:
             isRetryable
-                ? "etcd is not responding. \(message). "
-                    + (remedy ?? "Check etcd's members and the endpoints, then try again.")
-                : "etcd refuses: \(message)."
+                ? "\(summary) \(message). " + (remedy ?? "Check etcd's members and the endpoints, then try again.")
+                : "etcd refuses: \(message)." + (remedy.map { " \($0)" } ?? "")
         }
     }
 

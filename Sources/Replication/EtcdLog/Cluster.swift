@@ -14,6 +14,7 @@ final class Cluster: Sendable {
         var members: Members
         var revisionSeen: Int64 = 0
         var isClosed = false
+        var outage: Outage?
     }
 
     /// The minimum and the maximum backoff between two rounds of attempts through all members.
@@ -23,8 +24,8 @@ final class Cluster: Sendable {
     /// The connections to the configured endpoints.
     let configured: [Connection]
     let logging: EtcdLogging
+    let tokens: Tokens?
     private let slots: AsyncSemaphore
-    private let tokens: Tokens?
     private let connect: @Sendable (Endpoint) -> Connection
     private let state: Lock<State>
 
@@ -52,6 +53,8 @@ final class Cluster: Sendable {
     var current: Connection { state.withLock { $0.members.current } }
     /// Whether ``close()`` was called.
     var isClosed: Bool { state.withLock { $0.isClosed } }
+    /// The period since the first request after the last successful one; nil if there has been no such request.
+    var outage: Outage? { state.withLock { $0.outage } }
     /// The highest etcd revision that any response has reported so far.
     var revisionSeen: Int64 { state.withLock { $0.revisionSeen } }
 
@@ -109,29 +112,33 @@ final class Cluster: Sendable {
         var tries = 0
         var pause = Self.pauses.first
         while true {
-            let connection = current
+            let connection = state.withLock { state in
+                state.outage = state.outage ?? Outage()
+                return state.members.current
+            }
             let remaining = max(deadline - .now, .milliseconds(1))
             var failure: CallFailure
             do {
-                return try await attempt(connection, min(configuration.attemptTimeout, remaining)) { connection, call in
-                    var call = call
+                let reply = try await attempt(connection, min(configuration.attemptTimeout, remaining)) {
+                    var call = $1
                     call.mayHaveLandedBefore = mayHaveLanded
-                    return try await body(connection, call)
+                    return try await body($0, call)
                 }
+                state.withLock { $0.outage = nil }
+                return reply
             } catch let error as CallFailure {
                 failure = error
             } catch {
                 failure = CallFailure(error, wasSent: true, to: connection.endpoint)
             }
+            state.withLock { if failure.isServed { $0.outage = nil } else { $0.outage?.note(failure) } }
             if failure.remedy != nil { explained = failure }
             // Stop shortly before the deadline: another attempt would only time out, and hide the real error.
             let isOver = !failure.isRetryable || isClosed || Task.isCancelled || .now + pause >= deadline
             if isOver {
                 // A timeout or a lost connection does not show the cause, so report the diagnosis of an earlier attempt
                 // instead.
-                if failure.reason == .deadline || failure.reason == .lost, failure.remedy == nil, let explained {
-                    failure = failure.explained(by: explained)
-                }
+                if failure.isUnexplained, let explained { failure = failure.explained(by: explained) }
                 throw RequestFailure(last: failure, mayHaveLandedBefore: mayHaveLanded)
             }
             mayHaveLanded = mayHaveLanded || failure.effect == .unknown

@@ -24,6 +24,8 @@ public final class EtcdLog: ReplicatedLog {
     let unrevoked = Lock<Int64?>(nil)
     /// The time in the key `compaction` when this process last read or wrote it.
     let compactionTime = Lock<Int64?>(nil)
+    /// The configured members that do not serve this process, as ``monitorMembers()`` finds them.
+    let failing = Lock<[Endpoint: Outage]>([:])
 
     /// Creates a log; it connects at the first call.
     ///

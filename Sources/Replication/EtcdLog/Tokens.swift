@@ -5,7 +5,8 @@ internal import SwiftProtobuf
 /// Caches the user's authentication token for all calls, because etcd's password check is deliberately slow.
 actor Tokens {
     private let credentials: EtcdConfiguration.Credentials
-    private var known: String?
+    /// The token, if one has been obtained.
+    private(set) var known: String?
     private var asking: Task<String?, any Error>?
 
     init(_ credentials: EtcdConfiguration.Credentials) { self.credentials = credentials }

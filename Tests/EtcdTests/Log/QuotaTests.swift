@@ -24,6 +24,39 @@ struct QuotaTests {
         }
     }
 
+    @Test("etcd's limit on the size of a request is named as such", arguments: [200 << 10, 1 << 20])
+    func requestLimit(bytes: Int) async throws {
+        var etcd = EtcdCluster.Options()
+        etcd.arguments = ["--max-request-bytes", "100000"]
+        let cluster = try await EtcdCluster(etcd)
+        let log = try cluster.log()
+        let error = await #expect(throws: HoldfastError.self) {
+            try await log.propose(Array(repeating: 0, count: bytes), as: ProposalID(1, 1))
+        }
+        let message = try #require(error).message
+        #expect(error?.code == .logUnavailable && message.contains("--max-request-bytes"), "\(message)")
+        #expect(!message.contains("not responding"))
+        await log.close()
+        withExtendedLifetime(cluster) {}
+    }
+
+    @Test("history is compacted on a schedule that outlives the process, and the entries stay") func history()
+        async throws
+    {
+        let cluster = try await EtcdCluster()
+        var indices: [UInt64] = []
+        for (now, isCompacted) in [(0, false), (59, false), (60, true)] as [(Int64, Bool)] {
+            let log = try cluster.log()
+            indices.append(try await log.propose([1], as: ProposalID(1, UInt64(now + 1))))
+            try await log.discardHistory(at: now, olderThan: 60)
+            let first = try? await cluster.control(["get", "holdfast/head", "--rev", "\(indices[0])"])
+            #expect((first == nil) == isCompacted, "at \(now)")
+            #expect(try await log.all().map(\.index) == indices)
+            await log.close()
+        }
+        withExtendedLifetime(cluster) {}
+    }
+
     @Test("a replica trims its log in time for five times the quota, and repeats no command afterwards")
     func fiveTimes() async throws {
         var etcd = EtcdCluster.Options()
