@@ -35,7 +35,6 @@ import Testing
                         checksum: ""
                     )
                     (retention.snapshot, snapshotMiB) = (snapshot, snapshotMiB + index)
-                    growth.snapshotTaken()
                 }
                 if let through = retention.trimIndex(growth) { growth.trimmed(through: through) }
                 logMiBMax = max(logMiBMax, index - growth.trimmedThrough)
@@ -55,7 +54,42 @@ import Testing
             let retention = LogRetention(options: options, members: members, hasTransport: false)
             forgetful.forgetTrimmable(retention)
             #expect(retention.trimIndex(forgetful) == retention.trimIndex(complete))
-            #expect(forgetful.entries.count < 20)
+            #expect(forgetful.totals.count < 20)
+        }
+    }
+
+    @Test("restarts lose no entry from the count, and the summary stays short", arguments: [1, 7, 100] as [UInt64])
+    func restarts(entriesPerProcess: UInt64) {
+        var (summary, bytes): ([LogGrowth.Span], UInt64) = ([], 0)
+        for first in stride(from: 1, through: 700, by: Int(entriesPerProcess)) as StrideThrough<UInt64> {
+            var growth = LogGrowth()
+            for index in first..<first + entriesPerProcess {
+                growth.add([LogEntry(index: index, command: Array(repeating: 0, count: 1 + Int(index * index % 97)))])
+                bytes += 1 + index * index % 97
+            }
+            growth.prepend(summary)
+            summary = growth.summary
+            #expect(growth.bytes(after: 0) == bytes && summary.count <= 12)
+        }
+        #expect(summary.map(\.entries).reduce(0, +) == 700 && summary.allSatisfy { $0.bytes <= bytes / 6 })
+    }
+
+    @Test("the log waits for a snapshot's transfer, but only for as much as the snapshot's size")
+    func transfer() {
+        var options = ReplicaOptions(name: "r")
+        (options.snapshotEveryBytes, options.logRetainedBytes, options.logRetainedEntries) = (10, 10, 0)
+        var growth = LogGrowth()
+        for index in 1...200 as ClosedRange<UInt64> {
+            growth.add([LogEntry(index: index, command: [0])])
+            let retention = LogRetention(
+                options: options,
+                members: [index, index, 0].map { MemberReport(member: "r", syncedIndex: $0) },
+                hasTransport: true,
+                snapshot: SnapshotManifest(cluster: "", index: 5, term: 0, digest: "", bytes: 100, checksum: ""),
+                heldIndices: [5]
+            )
+            if let through = retention.trimIndex(growth) { growth.trimmed(through: through) }
+            #expect((growth.trimmedThrough <= 5) == (index <= 5 + 20 + 100), "at \(index)")
         }
     }
 

@@ -35,7 +35,11 @@ final class Replicas {
 
     /// Starts a replica, or starts a stopped one again.
     @discardableResult
-    func start(_ name: String, _ change: (inout ReplicaOptions) -> Void = { _ in }) async throws -> Replica {
+    func start(
+        _ name: String,
+        time: any TimeSource = SystemTime(),
+        _ change: (inout ReplicaOptions) -> Void = { _ in }
+    ) async throws -> Replica {
         let machine = try await FailoverStateMachine.open(
             at: directory.appending(name),
             cluster: try await log.identity().cluster,
@@ -47,7 +51,14 @@ final class Replicas {
         options.proposalMilliseconds = 600_000
         options.logger = .silent
         change(&options)
-        let replica = Replica(machine, log, transport: transport, options: options, whileLeading: whileLeading)
+        let replica = Replica(
+            machine,
+            log,
+            transport: transport,
+            options: options,
+            whileLeading: whileLeading,
+            time: time
+        )
         let run = Task { () -> HoldfastError? in
             do {
                 try await replica.run()

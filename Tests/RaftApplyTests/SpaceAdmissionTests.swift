@@ -5,10 +5,8 @@ import Testing
 @testable import RaftApply
 
 @Suite("Which appends the replicas' disks admit", .throttled) struct SpaceAdmissionTests {
-    private static func report(_ member: String, at time: Int64, queueBytesMax: UInt64, isWaiting: Bool = false)
-        -> MemberReport
-    {
-        var report = MemberReport(member: member, syncedIndex: 0, at: time)
+    private static func report(_ member: String, queueBytesMax: UInt64, isWaiting: Bool = false) -> MemberReport {
+        var report = MemberReport(member: member, syncedIndex: 0)
         report.space = ReplicaSpace(free: 0, total: 0, liveBytes: 0, queueBytes: 0)
         report.space?.queueBytesMax = queueBytesMax
         report.space?.isWaiting = isWaiting
@@ -23,13 +21,13 @@ import Testing
     @Test("dead letters count until the reports include them, and only a replay may use the reserve") func rewrites()
         throws
     {
-        var (admission, report) = (SpaceAdmission(), Self.report("a", at: 1, queueBytesMax: 100))
+        var (admission, report) = (SpaceAdmission(), Self.report("a", queueBytesMax: 100))
         report.space?.freeBytes = 600
         admission.hold(70, until: 5)
-        admission.update([report], now: 0, silence: 10)
+        admission.update([report])
         #expect(Self.admits(admission, 30) && !Self.admits(admission, 31))
         report.syncedIndex = 5
-        admission.update([report], now: 0, silence: 10)
+        admission.update([report])
         #expect(Self.admits(admission, 100))
         #expect(throws: HoldfastError.self) { try admission.admit(101, queueBytes: 0, for: .rewrite) }
         #expect(throws: HoldfastError.self) { try admission.admit(201, queueBytes: 0, for: .delivery) }
@@ -38,11 +36,7 @@ import Testing
 
     @Test("appends since the last report and appends in flight count against the fullest disk") func counting() throws {
         var admission = SpaceAdmission()
-        admission.update(
-            [Self.report("a", at: 1, queueBytesMax: 900), Self.report("b", at: 1, queueBytesMax: 100)],
-            now: 0,
-            silence: 10
-        )
+        admission.update([Self.report("a", queueBytesMax: 900), Self.report("b", queueBytesMax: 100)])
         #expect(Self.admits(admission, 40, queued: 60) && !Self.admits(admission, 41, queued: 60))
         try admission.admit(30, queueBytes: 0)
         #expect(Self.admits(admission, 40) && !Self.admits(admission, 41))
@@ -50,26 +44,12 @@ import Testing
         #expect(Self.admits(admission, 100))
     }
 
-    @Test("a member limits appends only while it reports, whatever its clock says") func silent() {
-        var admission = SpaceAdmission()
-        for (now, time, isAdmitted) in [(0, -500, false), (10, -500, false), (11, -500, true), (12, -499, false)]
-            as [(Int64, Int64, Bool)]
-        {
-            admission.update(
-                [Self.report("a", at: now, queueBytesMax: 900), Self.report("b", at: time, queueBytesMax: 0)],
-                now: now,
-                silence: 10
-            )
-            #expect(Self.admits(admission, 1) == isAdmitted, "at \(now)")
-        }
-    }
-
     @Test("a majority goes on without replicas that wait for space", arguments: [1, 2]) func waiting(count: Int) {
         var admission = SpaceAdmission()
         let reports = (0..<3).map {
-            Self.report("r\($0)", at: 0, queueBytesMax: $0 < count ? 0 : 900, isWaiting: $0 < count)
+            Self.report("r\($0)", queueBytesMax: $0 < count ? 0 : 900, isWaiting: $0 < count)
         }
-        admission.update(reports, now: 0, silence: 10)
+        admission.update(reports)
         #expect(Self.admits(admission, 1) == (count == 1))
     }
 }

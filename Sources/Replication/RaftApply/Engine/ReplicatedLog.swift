@@ -90,6 +90,8 @@ public struct MemberReport: Sendable, Hashable, Codable {
     public var version: UInt32?
     /// The member's disk space; nil if its program does not report it.
     public var space: ReplicaSpace?
+    /// The member's clock, disk and progress; nil if its program does not report them.
+    package var health: MemberHealth?
 
     /// Creates a report.
     public init(
@@ -141,7 +143,7 @@ public enum ReplicationLimits {
     public static let digestInterval: UInt64 = 1024
     /// How far a command's timestamp may be ahead of the expected time: 60 s, in milliseconds.
     ///
-    /// The expected time is the latest timestamp in the log plus the time since the proposer last applied an entry.
+    /// The expected time is the latest timestamp in the log plus the time that the proposer knows to have passed since.
     public static let clockStepMilliseconds: Int64 = 60_000
 }
 
@@ -177,6 +179,17 @@ public protocol ReplicatedLog: ConsensusEngine {
     /// - Throws: `HoldfastError`, with `logUnavailable` or `outcomeUnknown`; the call can be repeated after both.
     func trim(through index: UInt64) async throws(HoldfastError)
 
+    /// Lets the engine discard the old versions of the members' reports, if it keeps them.
+    ///
+    /// Reports change all the time, even if the log does not grow and is never trimmed. Every member therefore calls
+    /// this regularly. By default, it does nothing.
+    ///
+    /// - Parameters:
+    ///   - now: The log's time, in milliseconds.
+    ///   - milliseconds: For how long the engine should keep an old version.
+    /// - Throws: `HoldfastError`, with `logUnavailable` or `outcomeUnknown`; the call can be repeated after both.
+    func discardHistory(at now: Int64, olderThan milliseconds: Int64) async throws(HoldfastError)
+
     /// Publishes the manifest of a snapshot; has no effect if a newer one is published.
     ///
     /// - Throws: `HoldfastError`, with `logUnavailable` or `outcomeUnknown`.
@@ -186,6 +199,11 @@ public protocol ReplicatedLog: ConsensusEngine {
     ///
     /// - Throws: `HoldfastError` with `logUnavailable`.
     func newestSnapshot() async throws(HoldfastError) -> SnapshotManifest?
+}
+
+extension ReplicatedLog {
+    /// Does nothing, which suits an engine that keeps only the last report of each member.
+    public func discardHistory(at now: Int64, olderThan milliseconds: Int64) async throws(HoldfastError) {}
 }
 
 /// The identity of a log, and its last index.

@@ -2,36 +2,49 @@ internal import Holdfast
 internal import Platform
 internal import RegionFailover
 
-/// The clock that timestamps proposals: the latest timestamp in the log, plus the time since the last applied entry.
+/// The clock that timestamps proposals: the latest timestamp in the log, plus the time that has elapsed since.
 ///
-/// If the wall clock is later than that, this clock moves towards it, but only by a step that the replicas accept in
-/// one command: see `ReplicationLimits.clockStepMilliseconds`.
+/// It jumps forward only to a time that the wall clocks of a majority have reached, as it must after all members were
+/// down. A single wrong clock therefore cannot make writes expire.
 final class LogClock: Sendable {
+    private struct State {
+        /// The log's time as of the last applied entry; 0 before the first command.
+        var applied: Timestamp
+        /// The log's time minus the monotonic clock.
+        var offset: Int64
+        /// The time of the majority minus the monotonic clock; nil while it is not known.
+        var agreedOffset: Int64?
+    }
+
     let source: any TimeSource
-    private let last: Lock<(time: Timestamp, elapsed: Int64)>
+    private let state: Lock<State>
 
     init(_ source: any TimeSource, _ time: Timestamp) {
         self.source = source
-        last = Lock((time, source.elapsedMilliseconds))
+        state = Lock(State(applied: time, offset: time.milliseconds - source.elapsedMilliseconds))
     }
 
     /// Records the log's time after entries were applied.
     func applied(_ time: Timestamp) {
-        let elapsed = source.elapsedMilliseconds
-        last.withLock { $0 = (time, elapsed) }
+        let offset = time.milliseconds - source.elapsedMilliseconds
+        state.withLock { state in
+            // An entry is applied some time after it was proposed, so a lower offset is only that delay. A lead of one
+            // millisecond can be rounding, which would add up if the members adopted it from each other.
+            if offset > state.offset + 1 { state.offset = offset }
+            state.applied = time
+        }
     }
 
-    /// The time for a proposal, and how long ago the last entry was applied.
+    /// Sets the time that a majority of the wall clocks has reached, as an offset from the monotonic clock.
+    func agree(on offset: Int64?) { state.withLock { $0.agreedOffset = offset } }
+
+    /// The time for a proposal, and how far it is ahead of the last applied entry.
     var now: (time: Timestamp, elapsedMilliseconds: Int64) {
-        let (time, since) = last.withLock { $0 }
-        let elapsed = max(0, source.elapsedMilliseconds - since)
-        let passed = time.advanced(by: elapsed)
-        let wall = Timestamp(milliseconds: source.wallMilliseconds)
+        let state = state.withLock { $0 }
         // The log has no timestamp before its first command, so that command uses the wall clock.
-        guard time.milliseconds != 0 else { return (wall, elapsed) }
-        // Move towards the wall clock by at most half of the step that replicas accept in one command. The other half
-        // is a margin for concurrent proposals of other members.
-        let most = passed.advanced(by: ReplicationLimits.clockStepMilliseconds / 2)
-        return (max(passed, min(wall, most)), elapsed)
+        guard state.applied.milliseconds != 0 else { return (Timestamp(milliseconds: source.wallMilliseconds), 0) }
+        let offset = max(state.offset, state.agreedOffset ?? .min)
+        let time = max(state.applied, Timestamp(milliseconds: source.elapsedMilliseconds).advanced(by: offset))
+        return (time, time.milliseconds(since: state.applied))
     }
 }

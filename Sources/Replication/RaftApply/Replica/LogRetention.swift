@@ -10,9 +10,13 @@ struct LogRetention: Sendable {
     let hasTransport: Bool
     /// The newest published snapshot.
     var snapshot: SnapshotManifest?
+    /// The indices after which members need the log, because they fetch a snapshot or catch up after one.
+    var heldIndices: [UInt64] = []
 
     /// The cap on the bytes that the log retains because of ``ReplicaOptions/logRetainedEntries``.
     private static let retainedEntriesBytesMax: UInt64 = 64 << 20
+    /// The cap on the additional bytes that the log retains during the transfer of a snapshot.
+    private static let transferBytesMax: UInt64 = 256 << 20
     /// The size in bytes below which a snapshot is so cheap that it does not lengthen the interval between snapshots.
     private static let smallBytes: UInt64 = 1 << 20
 
@@ -37,7 +41,7 @@ struct LogRetention: Sendable {
         if published > 2 * liveBytes + 4 * Self.smallBytes { return true }
         let size = min(published, liveBytes)
         let interval = max(options.snapshotEveryBytes, size > Self.smallBytes ? size : 0)
-        if interval <= logBytesMax, growth.sinceSnapshot >= interval { return true }
+        if interval <= logBytesMax, growth.bytes(after: snapshotIndex) >= interval { return true }
         return growth.bytes(after: redundantIndex) > logBytesMax
     }
 
@@ -53,63 +57,18 @@ struct LogRetention: Sendable {
             let keepsSnapshot =
                 snapshotIndex >= growth.trimmedThrough && growth.bytes(after: snapshotIndex) <= logBytesMax
             through = min(through, keepsSnapshot ? snapshotIndex : redundantIndex)
+            // A snapshot is useless without the entries that follow it. If the transfer is faster than the writes, they
+            // are smaller than the snapshot.
+            let transferBytes = min(snapshot?.bytes ?? 0, Self.transferBytesMax)
+            for held in heldIndices where held >= growth.trimmedThrough {
+                let bytes = growth.bytes(after: held)
+                if bytes - min(bytes, transferBytes) <= logBytesMax { through = min(through, held) }
+            }
         }
         let (byCount, byBytes) = (
             growth.index(keeping: options.logRetainedEntries), growth.index(atMost: Self.retainedEntriesBytesMax)
         )
         through = min(through, max(byCount ?? 0, byBytes ?? 0))
         return through > growth.trimmedThrough ? through : nil
-    }
-}
-
-/// How the log has grown since this replica started: the indices of its entries, and their sizes.
-struct LogGrowth: Sendable {
-    /// The index of each untrimmed entry, with the cumulative size in bytes of all entries up to and including it.
-    private(set) var entries: [(index: UInt64, bytes: UInt64)] = []
-    private var bytes: UInt64 = 0
-    private var bytesAtSnapshot: UInt64 = 0
-    private var bytesTrimmed: UInt64 = 0
-    private(set) var trimmedThrough: UInt64 = 0
-
-    /// The bytes that were added since this replica last published a snapshot.
-    var sinceSnapshot: UInt64 { bytes - bytesAtSnapshot }
-
-    mutating func add(_ new: [LogEntry]) {
-        for entry in new where entry.index > entries.last?.index ?? 0 {
-            bytes += UInt64(entry.command.count)
-            entries.append((entry.index, bytes))
-        }
-    }
-
-    /// The total size in bytes of the untrimmed entries after `index`.
-    func bytes(after index: UInt64) -> UInt64 { bytes - (entries.last { $0.index <= index }?.bytes ?? bytesTrimmed) }
-
-    mutating func snapshotTaken() { bytesAtSnapshot = bytes }
-
-    mutating func trimmed(through index: UInt64) {
-        (trimmedThrough, bytesTrimmed) = (index, bytes - bytes(after: index))
-        entries.removeAll { $0.index <= index }
-    }
-
-    /// Forgets the entries that the leader trims, so that a follower's list does not grow for ever.
-    ///
-    /// They do not count as trimmed, and the last one stays, so this replica repeats the trim if it becomes the leader.
-    mutating func forgetTrimmable(_ retention: LogRetention) {
-        guard let through = retention.trimIndex(self) else { return }
-        entries.removeFirst(max(0, entries.prefix { $0.index <= through }.count - 1))
-    }
-
-    /// The index up to which the log can be trimmed if its newest `kept` bytes must stay; nil if it has no more than
-    /// that.
-    func index(atMost kept: UInt64) -> UInt64? {
-        guard bytes > kept else { return nil }
-        return entries.last { $0.bytes < bytes - kept }?.index
-    }
-
-    /// The index up to which the log can be trimmed if its newest `kept` entries must stay; nil if it has no more than
-    /// that.
-    func index(keeping kept: UInt64) -> UInt64? {
-        guard UInt64(entries.count) > kept else { return nil }
-        return entries[entries.count - 1 - Int(kept)].index
     }
 }

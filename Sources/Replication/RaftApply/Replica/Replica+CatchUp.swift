@@ -6,9 +6,30 @@ private import StoreTools
 
 // A replica that is far behind the log installs a snapshot. It proposes nothing until it has caught up.
 
+/// A replica's attempts to catch up through a snapshot.
+struct SnapshotTransfer: Sendable {
+    /// The index of the snapshot that the replica is fetching, or after which it is catching up.
+    var index: UInt64?
+    /// Why the last attempt has failed.
+    var failure: String?
+    /// The index of the last snapshot whose download was logged.
+    var loggedIndex: UInt64?
+}
+
 extension Replica {
     /// Whether this replica has applied everything that was in the log when the replica connected to it.
-    var isUpToDate: Bool { missingSnapshot == nil && end.withLock { $0 } != nil && catchingUpTo == nil }
+    package var isUpToDate: Bool { missingSnapshot == nil && end.withLock { $0 } != nil && catchingUpTo == nil }
+
+    /// The transfer of a snapshot, which ends once this replica has caught up.
+    var currentTransfer: SnapshotTransfer {
+        transfer.withLock { transfer in
+            if isUpToDate { transfer = SnapshotTransfer() }
+            return transfer
+        }
+    }
+
+    /// Why the last snapshot did not bring this replica up to date; nil if there was none, or once it has caught up.
+    package var snapshotFailure: String? { currentTransfer.failure }
 
     /// The lag, in log indices, above which a replica installs a snapshot instead of applying the missing entries.
     ///
@@ -27,6 +48,15 @@ extension Replica {
         guard let newest = try await log.newestSnapshot(),
             newest.index > index, index == 0 || newest.index - index > Self.readEntriesMax
         else { return }
+        // If the log has been trimmed, it may also lack the entries after this snapshot, which `takeSnapshot` checks.
+        var isTrimmed = false
+        try await reading {
+            for try await delivery in log.entries(after: index) {
+                if case .compacted = delivery { isTrimmed = true }
+                return
+            }
+        }
+        guard !isTrimmed else { return }
         do throws(HoldfastError) {
             try await take(newest, beyond: index, from: transport)
         } catch {
@@ -39,11 +69,13 @@ extension Replica {
     }
 
     /// Installs the newest snapshot, because the entries that this replica needs next have been trimmed.
+    ///
+    /// - Returns: False if there is no such snapshot yet, or it cannot be fetched.
     func takeSnapshot(
         beyond index: UInt64,
         _ log: any ReplicatedLog,
         _ transport: (any SnapshotTransport)?
-    ) async throws(HoldfastError) {
+    ) async throws(HoldfastError) -> Bool {
         guard let transport else {
             throw HoldfastError(
                 code: .needsSnapshot,
@@ -54,12 +86,33 @@ extension Replica {
             )
         }
         let newest = try await log.newestSnapshot()
+        if let outdated = transfer.withLock({ $0.index }) {
+            noteTransferFailure(
+                "The log was trimmed beyond the snapshot at index \(outdated) before the replica had fetched it and "
+                    + "caught up. If this repeats, raise logRetainedBytes (--retain-bytes) on all replicas."
+            )
+        }
         do throws(HoldfastError) {
             try await take(newest, beyond: index, from: transport)
+            return true
         } catch {
             missing.withLock { $0 = newest?.index ?? 0 }
-            throw error
+            guard error.isOutage else { throw error }
+            // The wait for a new snapshot must not hide why the previous one was of no use.
+            let isWaiting = newest?.index ?? 0 < index
+            if !Task.isCancelled, !isWaiting || snapshotFailure == nil { noteTransferFailure(error.message) }
+            return false
         }
+    }
+
+    /// Records why a snapshot was of no use, for the status, and logs each new reason.
+    private func noteTransferFailure(_ reason: String) {
+        let before = transfer.withLock { transfer in
+            transfer.index = nil
+            return exchange(&transfer.failure, with: reason)
+        }
+        guard before != reason else { return }
+        options.logger.warning("The replica cannot catch up by a snapshot", metadata: ["holdfast.error": "\(reason)"])
     }
 
     /// Fetches a snapshot and installs it.
@@ -79,10 +132,31 @@ extension Replica {
                     + "This replica is waiting for the leader to publish one."
             )
         }
-        options.logger.notice("Fetching a snapshot", metadata: ["holdfast.index": "\(manifest.index)"])
+        // From here on, the reports ask the leader to keep the entries after the snapshot.
+        end.withLock { $0 = max($0 ?? 0, manifest.index) }
+        let loggedIndex = transfer.withLock { transfer in
+            transfer.index = manifest.index
+            return exchange(&transfer.loggedIndex, with: manifest.index)
+        }
+        if loggedIndex != manifest.index {
+            options.logger.notice("Fetching a snapshot", metadata: ["holdfast.index": "\(manifest.index)"])
+        }
+        do throws(HoldfastError) {
+            try await install(manifest, from: transport)
+        } catch {
+            transfer.withLock { $0.index = nil }
+            throw error
+        }
+    }
+
+    private func install(_ manifest: SnapshotManifest, from transport: any SnapshotTransport)
+        async throws(HoldfastError)
+    {
         let scratch = try stateMachine.directory.makeScratch("fetched")
         defer { try? FileSystem.removeTree(scratch) }
         try await transport.fetch(manifest, to: scratch + "/snapshot")
+        // The log has grown during the download, and the replica is up to date only once it has those entries too.
+        if let present = try? await engine.barrier() { end.withLock { $0 = present } }
         guard (try? await storeChanges.take()) != nil else { return }
         defer { storeChanges.give() }
         do throws(HoldfastError) {

@@ -9,8 +9,8 @@ extension Replica {
     /// Records a region's heartbeat; returns true if it changes the region's state and must therefore be proposed.
     ///
     /// All other heartbeats are reported to the log in batches by ``watchRegions()``. A replica that has not reached
-    /// the log for a while cannot report them, so it refuses heartbeats, and the region can send them to another
-    /// replica.
+    /// the log for a while, or cannot apply it, cannot report them. It refuses heartbeats, so that the region can send
+    /// them to another replica.
     func hear(_ region: RegionID) throws(HoldfastError) -> Bool {
         guard let machine = stateMachine.machine else { throw .noDeployment }
         let status: RegionStatus
@@ -19,6 +19,7 @@ extension Replica {
         } catch {
             throw HoldfastError(error)
         }
+        try checkDisk()
         let elapsed = clock.source.elapsedMilliseconds
         let longest = max(machine.configuration.suspectAfterMilliseconds / 2, 5 * options.maintenanceMilliseconds)
         if let reported = reportedAt.withLock({ $0 }), elapsed - reported > longest {

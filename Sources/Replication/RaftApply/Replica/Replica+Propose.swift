@@ -168,7 +168,7 @@ extension Replica {
         _ leadership: Leadership?
     ) async throws(HoldfastError) -> (outcome: FailoverOutcome, index: UInt64) {
         if let failure = stateMachine.failure { throw failure }
-        try checkNotWaitingForSpace()
+        try checkDisk()
         guard payload.count <= Self.payloadBytesMax else {
             throw HoldfastError(
                 code: .tooLarge,
@@ -248,6 +248,7 @@ extension Replica {
     ) async throws(HoldfastError) -> (outcome: FailoverOutcome, index: UInt64) {
         let last = ProposalID(session: id.session, sequence: id.sequence, part: UInt32(parts.count - 1))
         var index: UInt64 = 0
+        try await confirmTime(since: started)
         for (number, part) in parts.enumerated() {
             let (now, elapsed) = clock.now
             let envelope = CommandEnvelope(

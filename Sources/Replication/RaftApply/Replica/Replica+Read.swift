@@ -27,9 +27,10 @@ extension Replica {
         case .index(let wanted): index = wanted
         case .linearizable: index = try await engine.barrier()
         }
-        if index > stateMachine.applied.index { try checkNotWaitingForSpace() }
+        if index > stateMachine.applied.index { try checkDisk() }
         guard await applied.wait(for: index) else {
             if let failure = stateMachine.failure { throw failure }
+            try checkDisk()
             // A plug ends its replica just before it closes the state machine.
             if case .callbacks = source, !Task.isCancelled { throw .plugClosed }
             throw HoldfastError(
@@ -65,15 +66,17 @@ final class AppliedSignal: Sendable {
     }
 
     func end() {
-        let waiting = state.withLock { state in
-            state.isEnded = true
-            defer { state.waiting = [] }
-            return state.waiting
-        }
+        state.withLock { $0.isEnded = true }
+        interrupt()
+    }
+
+    /// Ends the current waits without success.
+    func interrupt() {
+        let waiting = state.withLock { exchange(&$0.waiting, with: []) }
         for waiter in waiting { waiter.continuation.resume(returning: false) }
     }
 
-    /// Returns true once `index` is applied; false when the replica has ended or the task is cancelled.
+    /// Returns true once `index` is applied; false if the wait is interrupted or the task is cancelled.
     func wait(for index: UInt64) async -> Bool {
         let number = state.withLock { state in
             state.next += 1

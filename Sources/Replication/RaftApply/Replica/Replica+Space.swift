@@ -86,7 +86,7 @@ extension Replica {
 
     // MARK: A full disk
 
-    var isWaitingForSpace: Bool { waitsForSpace.withLock { $0 } }
+    package var isWaitingForSpace: Bool { waitsForSpace.withLock { $0 } }
 
     /// Marks the replica as waiting for disk space, and logs that once; the caller retries the entry that did not fit.
     func beginWaitingForSpace(_ error: HoldfastError) {

@@ -7,6 +7,12 @@ package import ReplayStore
 // The leader publishes snapshots and trims the log; ``LogRetention`` decides when.
 
 extension Replica {
+    func retention(_ reports: [MemberReport], hasTransport: Bool) -> LogRetention {
+        let live = members.withLock { $0.live.map(\.member) }
+        let held = reports.filter { live.contains($0.member) }.compactMap(\.health?.heldIndex)
+        return LogRetention(options: options, members: reports, hasTransport: hasTransport, heldIndices: held)
+    }
+
     /// Publishes a snapshot and trims the log, if either is due.
     func maintain(
         _ log: any ReplicatedLog,
@@ -14,7 +20,7 @@ extension Replica {
         _ session: ReplicaSession,
         _ attempts: inout SnapshotAttempts
     ) async throws(HoldfastError) {
-        var retention = LogRetention(options: options, members: try await log.members(), hasTransport: transport != nil)
+        var retention = retention(try await log.members(), hasTransport: transport != nil)
         if let transport {
             retention.snapshot = try await log.newestSnapshot()
             let live = try await stateMachine.store.pageBytes().live
@@ -59,7 +65,6 @@ extension Replica {
             return false
         }
         retry = RetryState()
-        growth.withLock { $0.snapshotTaken() }
         return true
     }
 

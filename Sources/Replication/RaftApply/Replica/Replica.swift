@@ -74,10 +74,16 @@ public final class Replica: Sendable {
     let board = ConsumerRegistry()
     let leases: LeaseTracker
     let growth = Lock(LogGrowth())
+    /// The last applied index when this replica was created; nil once ``growth`` includes the entries up to it.
+    let unmeasuredThrough: Lock<UInt64?>
+    let members: Lock<MemberTable>
+    let condition = Lock(ReplicaCondition())
+    let transfer = Lock(SnapshotTransfer())
     /// When this member last heard from each region, by its own clock.
     let heard = Lock<[RegionID: Int64]>([:])
     let leading = Lock<ReplicaSession?>(nil)
     let trimming = Lock(RetryState())
+    let discarding = Lock(RetryState())
     let admission = Lock(SpaceAdmission())
     let waitsForSpace = Lock(false)
     /// Whether a compaction is due or running, during which this member must not be the leader.
@@ -119,10 +125,10 @@ public final class Replica: Sendable {
     /// The number of automatic failovers that this replica has performed since it was created.
     public var automaticFailovers: UInt64 { replaced.withLock { $0 } }
 
-    /// Why the last trim of the log failed; nil if it succeeded.
+    /// Why the log could not be trimmed, or its history not be discarded; nil if the last attempts succeeded.
     ///
     /// Until a trim succeeds, the log grows. Everything else works.
-    public var trimFailure: HoldfastError? { trimming.withLock { $0.failure } }
+    public var trimFailure: HoldfastError? { trimming.withLock { $0.failure } ?? discarding.withLock { $0.failure } }
 
     /// The replicated log that this replica reads.
     ///
@@ -174,6 +180,8 @@ public final class Replica: Sendable {
         clock = LogClock(time, stateMachine.time)
         applied = AppliedSignal(stateMachine.applied.index)
         proposals = ProposalTable(options)
+        members = Lock(MemberTable(options))
+        unmeasuredThrough = Lock(stateMachine.applied.index)
     }
 
     /// Applies the log and does the replica's other work, until the task is cancelled or the replica must stop.
@@ -191,7 +199,12 @@ public final class Replica: Sendable {
                 case .callbacks(let engine): await self.follow(engine)
                 }
             }
-            group.addTask { await self.maintain() }
+            let status = Lock(StoreStatus(synced: stateMachine.applied.index))
+            group.addTask { await self.maintain(status) }
+            group.addTask {
+                await self.reportWhileStalled(status)
+                return nil
+            }
             group.addTask {
                 await self.watchRegions()
                 return nil
@@ -234,14 +247,18 @@ extension Replica {
                 try await checkIdentity(of: log)
                 if outage.end() { options.logger.notice("The log is reachable again") }
                 if let transport { try await catchUpBySnapshot(log, transport) }
+                var compacted: UInt64?
                 try await reading {
                     try await self.checkLast(log)
-                    let compacted = try await withTaskExecutorPreference(self.options.executor) {
+                    compacted = try await withTaskExecutorPreference(self.options.executor) {
                         try await self.applyEntries(log)
                     }
-                    if let compacted { try await self.takeSnapshot(beyond: compacted, log, transport) }
                 }
-                wait = Backoff()
+                if let compacted, try await !takeSnapshot(beyond: compacted, log, transport) {
+                    await wait.pause(clock.source)
+                } else {
+                    wait = Backoff()
+                }
             } catch {
                 if error.isDiskFull, stateMachine.failure == nil {
                     beginWaitingForSpace(error)
@@ -337,7 +354,7 @@ extension Replica {
     }
 
     /// Runs `body`, which reads the log, ignoring cancellation and converting unknown errors to `logUnavailable`.
-    private func reading(_ body: () async throws -> Void) async throws(HoldfastError) {
+    func reading(_ body: () async throws -> Void) async throws(HoldfastError) {
         do {
             try await body()
         } catch let error as HoldfastError {

@@ -21,10 +21,17 @@ struct ReplicaNumbers: Sendable {
     private static let blockSize: UInt64 = 4096
     private static let blocksMax = 1024
 
-    /// Creates an allocator; `time` must be later than all writes of any earlier process with this member name.
-    init(_ store: StoreID, member: String, at time: Timestamp) {
-        origin = RegionID(stringLiteral: "\(store).\(hexadecimal(XXH3.hash64(Array(member.utf8).span)))")
-        next = max(1, WriteIdentity.firstSequence(at: time))
+    /// The origin of the identities that a member assigns.
+    static func origin(_ store: StoreID, member: String) -> RegionID {
+        RegionID(stringLiteral: "\(store).\(hexadecimal(XXH3.hash64(Array(member.utf8).span)))")
+    }
+
+    /// Creates an allocator whose numbers follow those that `time` stands for, and `last`, the highest accepted one.
+    init(_ origin: RegionID, at time: Timestamp, after last: UInt64) {
+        self.origin = origin
+        // An earlier process may have reserved blocks beyond `last`, for commands that are still in flight.
+        let reserved = last == 0 || last >= 1 << 62 ? 0 : last + Self.blockSize * UInt64(Self.blocksMax)
+        next = max(1, WriteIdentity.firstSequence(at: time), reserved)
     }
 
     /// Allocates `count` consecutive identities for writes to `regions`, and returns the first.
@@ -47,12 +54,16 @@ extension Replica {
     /// Allocates `count` consecutive identities for new writes to `regions`, and returns the first.
     func newIdentity(for count: Int, to regions: [RegionID]) async throws(HoldfastError) -> WriteIdentity {
         if numbers.withLock({ $0 == nil }) {
-            // The first sequence number is derived from the time, which must be later than all writes of an earlier
-            // process with this member name. The log's time is, after a linearizable read. The wall clock covers the
-            // case in which the log was rolled back to an older state.
+            // The first sequence number must be above all those of an earlier process with this member name. The queues
+            // know them after a linearizable read, even if that process had a fast clock. The time covers queues that
+            // have been removed, and a log that was rolled back to an older state.
             try await wait(for: .linearizable)
             let time = max(clock.now.time, Timestamp(milliseconds: clock.source.wallMilliseconds))
-            let first = ReplicaNumbers(stateMachine.store.storeID, member: options.name, at: time)
+            let origin = ReplicaNumbers.origin(stateMachine.store.storeID, member: options.name)
+            let last = try await stateMachine.store.transact { (transaction) throws(HoldfastError) in
+                try transaction.lastSequence(of: origin)
+            }
+            let first = ReplicaNumbers(origin, at: time, after: last)
             numbers.withLock { $0 = $0 ?? first }
         }
         return numbers.withLock { numbers in

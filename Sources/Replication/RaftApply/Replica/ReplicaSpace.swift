@@ -39,8 +39,6 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
 /// all replicas, so appends that were applied after a report still count against its limit. Dead letters are not part
 /// of that size, so a command that rewrites entries is counted separately until the reports include it.
 struct SpaceAdmission: Sendable {
-    /// When each member's report last changed, by this member's monotonic clock.
-    private var changes: [String: (report: Int64, seen: Int64)] = [:]
     /// The member whose disk allows the smallest total queue size, among those that are still reporting.
     private var tightest: (member: String, space: ReplicaSpace)?
     private var liveMembers: UInt64 = 1
@@ -49,15 +47,9 @@ struct SpaceAdmission: Sendable {
     /// The bytes written by this member's rewrites of entries that some report does not include yet.
     private var unreported: [(index: UInt64, bytes: UInt64)] = []
 
-    /// Updates the limit from the members' reports, ignoring any that has not changed for `silence` milliseconds.
-    mutating func update(_ reports: [MemberReport], now: Int64, silence: Int64) {
-        let before = changes
-        changes = [:]
-        for report in reports {
-            changes[report.member] =
-                before[report.member].flatMap { $0.report == report.at ? $0 : nil } ?? (report.at, now)
-        }
-        var live = reports.filter { now - (changes[$0.member]?.seen ?? now) <= silence }
+    /// Updates the limit from the reports of the members that are still reporting.
+    mutating func update(_ reports: [MemberReport]) {
+        var live = reports
         // Ignore replicas that are out of disk space while a majority is healthy: they catch up from the log later.
         let working = live.filter { $0.space?.isWaiting != true }
         if 2 * working.count > live.count { live = working }

@@ -20,7 +20,9 @@ public struct CommandEnvelope: Sendable, Hashable {
     public var respondedBelow: UInt64
     /// When the command was proposed.
     public var now: Timestamp
-    /// How long before ``now`` the proposer had applied its last entry, in milliseconds of a monotonic clock.
+    /// How long before ``now`` the proposer's last applied entry was proposed, in milliseconds.
+    ///
+    /// The proposer knows this from its monotonic clock, or from the wall clocks of a majority of the members.
     public var elapsedMilliseconds: Int64
     /// The kind of the command: ``openSession`` or ``checkDigest``, or the state machine's own.
     public var kind: UInt8

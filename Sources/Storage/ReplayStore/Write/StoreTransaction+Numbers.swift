@@ -1,4 +1,4 @@
-internal import RegionFailover
+package import RegionFailover
 internal import ReplayFormat
 
 // The store assigns identities to the writes of callers that have no log of their own.
@@ -52,6 +52,16 @@ extension StoreTransaction {
             sequence: max(last.sequence + 1, start)
         )
         return NewWrite.numbered(writes, from: first)
+    }
+
+    /// The highest sequence of `origin` that any queue has accepted in incarnation 0; 0 if there is none.
+    package mutating func lastSequence(of origin: RegionID) throws(HoldfastError) -> UInt64 {
+        var highest: UInt64 = 0
+        for region in regions {
+            guard let last = try seen(try queue(region), origin).ranges.last, last.incarnation == 0 else { continue }
+            highest = max(highest, last.sequence)
+        }
+        return highest
     }
 
     /// The lowest sequence that a store assigns after it has been opened.

@@ -1,0 +1,53 @@
+import Holdfast
+import HoldfastTesting
+import RaftApply
+import RegionFailover
+import ReplayFormat
+import ReplayStore
+import TestSupport
+import Testing
+
+@Suite("Replicas with wrong wall clocks", .throttled) struct WrongClockTests {
+    private static let day: Int64 = 86_400_000
+
+    private struct FastClock: TimeSource {
+        var wallMilliseconds: Int64 { SystemTime().wallMilliseconds + WrongClockTests.day }
+        var elapsedMilliseconds: Int64 { SystemTime().elapsedMilliseconds }
+        func sleep(milliseconds: Int64) async throws { try await SystemTime().sleep(milliseconds: milliseconds) }
+    }
+
+    /// Two replicas with a deployment, and a third whose clock is a day ahead.
+    private func cluster() async throws -> Replicas {
+        let replicas = try await Replicas(MemoryLog(), count: 2)
+        try await ReplicatedController(replicas.replicas[0]).configure(Replicas.configuration)
+        try await until { try await replicas.log.members().count == 2 }
+        try await replicas.start("r2", time: FastClock())
+        return replicas
+    }
+
+    @Test("one fast clock does not move the log's time, and a majority moves it in one step") func time() async throws {
+        let replicas = try await cluster()
+        let fast = ReplicatedController(replicas.replicas[2])
+        for sequence in 1...20 as ClosedRange<UInt64> { try await fast.append([Replicas.write(sequence)], to: "eu") }
+        #expect(fast.replica.stateMachine.time.milliseconds <= SystemTime().wallMilliseconds + 1000)
+
+        let later = FastClock().wallMilliseconds
+        await replicas.stop("r1")
+        let second = try await replicas.start("r1", time: FastClock())
+        try await ReplicatedController(second).append([Replicas.write(21)], to: "eu")
+        // To a new process, this looks like the first write after all members were down for a day.
+        #expect(second.stateMachine.time.milliseconds > later - Self.day / 2)
+        await replicas.stopAll()
+    }
+
+    @Test("a member's numbers keep rising after its fast clock was corrected") func numbers() async throws {
+        let replicas = try await cluster()
+        _ = try await ReplicatedController(replicas.replicas[2]).append(new: [.put("k", "1")], to: ["eu"])
+        await replicas.stop("r2")
+        let corrected = ReplicatedController(try await replicas.start("r2"))
+        _ = try await corrected.append(new: [.put("k", "2")], to: ["eu"])
+        let sequences = try await corrected.head(of: "eu", entriesMax: 9, .linearizable).map(\.write.identity.sequence)
+        #expect(sequences.count == 2 && sequences == sequences.sorted())
+        await replicas.stopAll()
+    }
+}
