@@ -24,6 +24,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 DEPLOYMENT = {"local": "us", "regions": ["us", "eu", "ap"], "suspectAfterMs": 3_600_000}
 # Added to the seeds of the random tests, so that CI runs other cases for each commit.
 SEED = int(os.environ.get("HOLDFAST_SEED", "0"))
+# A command behind these words gets namespaces of its own, and all its processes and mounts disappear when it ends.
+UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
 _port_numbers = itertools.count(os.getpid() * 101)
 
 
@@ -36,12 +38,12 @@ def free_port() -> int:
     raise OSError("No loopback port between 10,000 and 20,000 is free.")
 
 
-def until(condition: Callable[[], object]) -> None:
+def until(condition: Callable[[], object], pause: float = 0.01) -> None:
     """Polls for something that another process brings about."""
     deadline = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < deadline, "The condition did not become true."
-        time.sleep(0.01)
+        time.sleep(pause)
 
 
 def writes(numbers: Iterable[int], key: str | None = None, value: str = "v") -> str:
@@ -98,20 +100,28 @@ def ask_socket(directory: pathlib.Path, *messages: str) -> str:
         return answer.decode()
 
 
+def mount_disk(directory: pathlib.Path | str, mebibytes: int) -> None:
+    """Mounts a file system in memory; the process must have a mount namespace of its own."""
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "none", directory], check=True)
+
+
+def etcd_command(directory: pathlib.Path, client: str, peer: str, **more: object) -> list[str]:
+    """The command of an etcd member with these URLs, which is alone in its cluster unless `more` says otherwise."""
+    options = {
+        "data_dir": directory,
+        "listen_client_urls": client,
+        "advertise_client_urls": client,
+        "listen_peer_urls": peer,
+        "initial_advertise_peer_urls": peer,
+        "initial_cluster": f"default={peer}",
+    }
+    return ["etcd", *(f"--{name.replace('_', '-')}={value}" for name, value in (options | more).items())]
+
+
 def start_etcd(directory: pathlib.Path) -> tuple[subprocess.Popen[bytes], str]:
     """Starts a cluster of one member, and returns its process and its address."""
     client, peer = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
-    options = {
-        "data-dir": directory,
-        "listen-client-urls": client,
-        "advertise-client-urls": client,
-        "listen-peer-urls": peer,
-        "initial-advertise-peer-urls": peer,
-        "initial-cluster": f"default={peer}",
-        "heartbeat-interval": 20,
-        "election-timeout": 200,
-    }
-    command = ["etcd", *(f"--{name}={value}" for name, value in options.items())]
+    command = etcd_command(directory, client, peer, heartbeat_interval=20, election_timeout=200)
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     return process, client.removeprefix("http://")
 
@@ -130,19 +140,35 @@ class Response(NamedTuple):
         return [json.loads(line) for line in self.text.splitlines()]
 
 
+def ask(url: str, method: str, path: str, body: object = "", token: str = "", timeout: float = 60) -> Response:
+    """Sends one request on a new connection to the server at `url`."""
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    with contextlib.closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=timeout)) as connection:
+        connection.request(method, path, (body if isinstance(body, str) else json.dumps(body)).encode(), headers)
+        response = connection.getresponse()
+        return Response(response.status, response.getheader("Content-Type", ""), response.read().decode())
+
+
 class Node:
     """A holdfast-node, which can be killed and started again."""
 
-    def __init__(self, directory: pathlib.Path, *options: object, wrapper: Iterable[object] = ()) -> None:
-        self.directory, self.port, self.token = directory, free_port(), ""
-        self.url = f"http://127.0.0.1:{self.port}"
+    def __init__(
+        self,
+        directory: pathlib.Path,
+        *options: object,
+        wrapper: Iterable[object] = (),
+        host: str = "127.0.0.1",
+        port: int | None = None,
+    ) -> None:
+        self.directory, self.port, self.token = directory, port or free_port(), ""
+        self._host, self.url = host, f"http://{host}:{self.port}"
         self.socket_directory = directory / "replica" if "--etcd" in options else directory
         self._command = [
             *map(str, wrapper),
             PROGRAMS / "holdfast-node",
             directory,
             "--listen",
-            f"127.0.0.1:{self.port}",
+            f"{host}:{self.port}",
             *map(str, options),
         ]
         self.start()
@@ -168,11 +194,7 @@ class Node:
         return self.process.wait(60)
 
     def ask(self, method: str, path: str, body: object = "") -> Response:
-        headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)) as connection:
-            connection.request(method, path, (body if isinstance(body, str) else json.dumps(body)).encode(), headers)
-            response = connection.getresponse()
-            return Response(response.status, response.getheader("Content-Type", ""), response.read().decode())
+        return ask(f"http://{self._host}:{self.port}", method, path, body, self.token)
 
     def get(self, path: str) -> Response:
         return self._must("GET", path, "")
@@ -209,14 +231,32 @@ class Node:
         assert answer.startswith("ok"), answer
 
 
+class Sickness:
+    """Controls the clock and the disk of a node that runs behind `wrapper`; see sick_machine.c."""
+
+    def __init__(self, directory: pathlib.Path, name: str) -> None:
+        self._path, library = directory / f"{name}.sickness", directory / "sick.so"
+        if not library.exists():
+            subprocess.run(["cc", "-shared", "-fPIC", "-o", library, ROOT / "Tests/API/sick_machine.c"], check=True)
+        self._path.touch()
+        self.set()
+        self.wrapper = ["env", f"SICKNESS={self._path}", f"LD_PRELOAD={library}"]
+
+    def set(self, clock_offset_seconds: int = 0, sync_milliseconds: int = 0, lost: pathlib.Path | None = None) -> None:
+        """Replaces all faults; `lost` is a directory on the file system that stops responding altogether."""
+        # The node has the file mapped, so it must not be truncated.
+        with open(self._path, "r+b") as file:
+            file.write(struct.pack("3q", clock_offset_seconds, sync_milliseconds, lost.stat().st_dev if lost else 0))
+
+
 class Receiver(http.server.ThreadingHTTPServer):
     """A region that records the keys and the token of each batch, and responds with `status`."""
 
-    def __init__(self) -> None:
+    def __init__(self, host: str = "127.0.0.1") -> None:
         self.status = 200
         self.received: list[tuple[str, str | None]] = []
-        super().__init__(("127.0.0.1", 0), _ReceiverHandler)
-        self.url = f"http://127.0.0.1:{self.server_port}/writes"
+        super().__init__((host, 0), _ReceiverHandler)
+        self.url = f"http://{host}:{self.server_port}/writes"
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
 
 
@@ -264,6 +304,10 @@ class ProgramTest(unittest.TestCase):
         """The address of an etcd, which starts at the first use."""
         self._etcd = self._etcd or self._start_etcd()
         return self._etcd
+
+    def require_namespaces(self) -> None:
+        if subprocess.run([*UNSHARE, "true"], check=False).returncode != 0:
+            self.skipTest("This test needs user, mount, network and PID namespaces.")
 
     def small_disk(self, name: str) -> list[object]:
         """The wrapper that gives a node a disk of 32 MiB."""

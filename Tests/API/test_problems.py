@@ -9,7 +9,7 @@ import signal
 import subprocess
 from unittest import mock
 
-from harness import DEPLOYMENT, ROOT, Node, make_certificate, probe, tool, until, writes
+from harness import DEPLOYMENT, ROOT, Node, Sickness, free_port, make_certificate, probe, tool, until, writes
 from test_replica_disks import append, fill
 from test_restore import RestoringTest
 
@@ -37,7 +37,7 @@ def shown(node: Node) -> set[str]:
 
 class ProblemTest(RestoringTest):
     def reported(self, node: Node, kinds: str, exit_code: int = 0) -> None:
-        until(lambda: set(kinds.split()) <= shown(node))
+        until(lambda: set(kinds.split()) <= shown(node), pause=0.1)
         metrics, doctor = counted(node), tool("doctor", node.url, "--format", "jsonl", HOLDFAST_TOKEN=node.token)
         rows = [row for row in map(json.loads, doctor.stdout.splitlines()) if row["verdict"] != "ok"]
         for kind in kinds.split():
@@ -95,15 +95,16 @@ class ProblemTest(RestoringTest):
         shutil.rmtree(node.directory)
         self.reported(node, "storeUnusable", 74)
 
-    def test_a_full_disk_fails_readiness_until_there_is_space(self) -> None:
+    def test_a_full_disk_leaves_the_node_ready_for_all_but_appends(self) -> None:
         node = self.local("--deployment", "us,eu", wrapper=self.small_disk("local"))
         node.post("/pause?region=eu")
         filler = fill(node)
         until(lambda: all(append(node, "k", 30_000).status == 507 for _ in range(3)))
         self.reported(node, "diskLow diskFull", 1)
-        self.assertEqual((probe(node.port, "/live"), node.ask("GET", "/ready").json["reason"]), (200, "full"))
+        self.assertEqual((probe(node.port, "/live"), node.get("/ready").json["reason"]), (200, "full"))
+        self.assertEqual(probe(node.port, "/ready?for=append"), 503)
         filler.unlink()
-        self.assertEqual(probe(node.port, "/ready"), 200)
+        self.assertEqual(probe(node.port, "/ready?for=append"), 200)
 
     def test_restored_deployments(self) -> None:
         self.unpack("wal")
@@ -131,13 +132,30 @@ class ProblemTest(RestoringTest):
         until(lambda: probe(node.port, "/ready") == 200)
         self.assertCountEqual(node.get("/configuration").json["regions"], ["us", "eu"])
 
+    def test_sick_members(self) -> None:
+        sickness, endpoints = Sickness(self.directory, "r2"), f"{self.etcd},127.0.0.1:{free_port()}"
+        node = self.local("--name=r1", "--etcd", endpoints, "--maintenance=100", "--deployment=us,eu", name="r1")
+        until(lambda: probe(node.port, "/ready") == 200)
+        other = self.replica("--advertise", "0.0.0.0:1", name="r2", wrapper=sickness.wrapper)
+        until(lambda: probe(other.port, "/ready") == 200)
+        sickness.set(clock_offset_seconds=60, sync_milliseconds=-1)
+        node.post("/append?region=eu", writes([1]))
+        self.reported(node, "etcdMember replicaUnreachable clock diskStalled")
+        self.assertAlmostEqual(node.metrics()['holdfast_replica_clock_error_seconds{member="r2"}'], 60, delta=5)
+        until(lambda: other.ask("GET", "/ready").json["reason"] == "stalled")
+        for method, path in ("POST", "/heartbeat?region=us"), ("GET", "/state"), ("POST", "/pause?region=eu"):
+            self.assertIn("The disk of replica 'r2' has stalled", other.ask(method, path).text)
+
     def test_a_dead_replica_a_full_etcd_and_an_outage(self) -> None:
-        with mock.patch.dict(os.environ, ETCD_QUOTA_BACKEND_BYTES=str(2 << 20)):
+        with mock.patch.dict(os.environ, ETCD_QUOTA_BACKEND_BYTES=str(8 << 20)):
             node, other = self.replica(), self.replica(name="r2")
         node.post("/configure", DEPLOYMENT)
         other.stop(signal.SIGTERM)
-        self.reported(node, "replicaSilent")
         put = ["etcdctl", "--endpoints", self.etcd, "put", "filler"]
+        status = [*put[:3], "endpoint", "status", "-w", "json"]
+        while json.loads(subprocess.check_output(status))[0]["Status"]["dbSize"] < 6 << 20:
+            subprocess.run(put, input=b"x" * 200_000, capture_output=True, check=True)
+        self.reported(node, "replicaSilent etcdQuota")
         until(lambda: b"space" in subprocess.run(put, input=b"x" * 500_000, capture_output=True, check=False).stderr)
         self.reported(node, "logRejectsWrites", 75)
         with self.etcd_outage():

@@ -8,7 +8,7 @@ import pathlib
 import random
 import subprocess
 
-from harness import DEPLOYMENT, Node, ProgramTest, Response, until
+from harness import DEPLOYMENT, Node, ProgramTest, Response, free_port, until
 
 DICE = random.Random(53)
 
@@ -138,6 +138,18 @@ class ReplicaDiskTest(ProgramTest):
         until(lambda: snapshot_bytes() < 1 << 20)
         third = self.replica(name="r3")
         self.assertEqual(third.queue("eu")["head"], 5)
+
+    def test_a_failed_download_is_named_and_is_no_outage_of_the_log(self) -> None:
+        address = f"127.0.0.1:{free_port()}"
+        first = self.replica("--advertise", address, "--snapshot-every=100KiB", "--retain-entries=0")
+        first.post("/configure", DEPLOYMENT)
+        append(first, "k")
+        trimmed = ["etcdctl", "--endpoints", self.etcd, "get", "holdfast/trimmed"]
+        until(lambda: subprocess.run(trimmed, check=True, capture_output=True).stdout)
+        node = self.replica(name="r2")
+        until(lambda: f"could not be fetched from 'http://{address}" in first.problems())
+        until(lambda: "Connection refused" in node.ask("GET", "/ready").json["message"])
+        self.assertNotIn("The log cannot be reached", node.log)
 
     def test_a_truncated_store_is_set_aside_and_rebuilt(self) -> None:
         self.replica().post("/configure", DEPLOYMENT)

@@ -3,6 +3,7 @@ import ArgumentParser
 import Foundation
 import HTTPTransport
 import Holdfast
+import NIOPosix
 import Platform
 import TextFormats
 import ServerAPI
@@ -74,7 +75,8 @@ struct Status: AsyncParsableCommand {
         }
         let client: ReplicaClient
         do throws(Credentials.Fault) {
-            client = ReplicaClient(credentials: try Credentials(files), token: NodeCredentials.token)
+            let loop = MultiThreadedEventLoopGroup.singleton.next()
+            client = ReplicaClient(credentials: try Credentials(files), token: NodeCredentials.token, on: loop)
         } catch {
             throw ValidationError(error.description)
         }

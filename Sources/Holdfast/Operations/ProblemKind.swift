@@ -4,11 +4,12 @@
 /// list, so a new problem reaches both without further code.
 package enum ProblemKind: String, CaseIterable, Sendable {
     // The replicas and their log.
-    case logUnreachable, logRejectsWrites, noLeader, replicaSilent, needsSnapshot
+    case logUnreachable, logRejectsWrites, etcdMember, etcdQuota
+    case noLeader, replicaSilent, replicaUnreachable, needsSnapshot, clock
     // The deployment.
     case noDeployment, awaitsPrimary, totalLimit
     // The node.
-    case starting, storeUnusable, diskFull, diskLow, exposed, credentials, configuration, certificate
+    case starting, storeUnusable, diskFull, diskLow, diskStalled, exposed, credentials, configuration, certificate
     // A region.
     case silent, awaitsReadmission, paused, noAddress, sendsFail, nearLimit, deadLetters, needsResync
     // A region's database, under write-ahead replication.

@@ -21,11 +21,20 @@ package final class StartupGate: Sendable {
     private let name: String
     private let opened = Lock<Opened?>(nil)
     private let outage = Lock<(waitsForLog: Bool, reader: NodeAPI?)>((false, nil))
+    private let logFailure = Lock("etcd is not responding.")
 
     package init(_ name: String) { self.name = name }
 
     /// Passes all further requests to `api`.
     package func open(to api: NodeAPI) { opened.withLock { $0 = Opened(api) } }
+
+    /// How long a transaction has been blocking the thread of its caller, which may be an event loop of the server.
+    package var blockingMilliseconds: Int64 {
+        opened.withLock { $0 }?.api.backend.target?.store.disk.blockingMilliseconds ?? 0
+    }
+
+    /// Sets the explanation that requests get while the replica waits for etcd.
+    package func noteLogFailure(_ advice: String) { logFailure.withLock { $0 = advice } }
 
     /// Runs `body`, which waits for etcd; meanwhile `reader` answers the requests that do not need the log.
     package func waitingForLog<Value>(reader: NodeAPI?, _ body: () async throws -> Value) async rethrows -> Value {
@@ -60,7 +69,7 @@ package final class StartupGate: Sendable {
     }
 
     private func response(to request: APIRequest, _ waitsForLog: Bool) -> APIResponse {
-        let message = waitsForLog ? "The replica is starting, and etcd is not responding." : "The node is starting."
+        let message = waitsForLog ? "The replica is starting. \(logFailure.withLock { $0 })" : "The node is starting."
         switch request.route?.path {
         case "/live": return .json((["live": true, "member": name, "message": message] as JSONFields).json)
         case "/health": return .text("starting, applied 0, member \(name)\n", 503)

@@ -34,6 +34,18 @@ package enum FileDescriptors {
         while let file = try? File("/dev/null", pathOnly), file.descriptor <= 2 {}
     }
 
+    /// Returns a second descriptor for the same open file or socket, which the caller must close.
+    package static func duplicate(_ descriptor: CInt) throws(SystemError) -> CInt {
+        let copy = fcntl(descriptor, F_DUPFD_CLOEXEC, 0)
+        guard copy >= 0 else { throw SystemError(call: "fcntl(F_DUPFD)", number: errno, path: "\(descriptor)") }
+        return copy
+    }
+
+    /// Sets the length of a listening socket's queue of connections that have not been accepted yet.
+    package static func setBacklog(_ backlog: CInt, of socket: CInt) throws(SystemError) {
+        guard listen(socket, backlog) == 0 else { throw SystemError(call: "listen", number: errno, path: "\(socket)") }
+    }
+
     /// Whether a new connection would still leave the highest `count` descriptors free.
     ///
     /// The kernel always assigns the lowest free number, so a trial descriptor shows how many are in use below it.

@@ -54,8 +54,10 @@ struct AlertTests {
         // The database is larger than this quota, so the next write raises the alarm.
         cluster.etcd.kill(0)
         try cluster.etcd.start(0, arguments: ["--quota-backend-bytes", "8192"])
-        let ready = try await wait(cluster, "/ready") { $0.hasPrefix("503") && $0.contains("NOSPACE") }
+        let ready = try await wait(cluster, "/ready?for=append") { $0.hasPrefix("503") && $0.contains("NOSPACE") }
         #expect(ready.contains(#""reason":"logUnavailable""#))
+        // No other replica would be better off, so clients stay.
+        try await wait(cluster, "/ready") { $0.hasPrefix("200") && $0.contains("NOSPACE") }
         // Reads still work.
         try await cluster.ask(0, "GET", "/state")
         #expect(try await wait(cluster, "/metrics") { _ in true }.contains("holdfast_log_reachable 0\n"))
@@ -68,8 +70,9 @@ struct AlertTests {
         try cluster.etcd.start(0)
         try await wait(cluster, "/ready") { $0.contains("NOSPACE") }
         try await follow(problem)
-        try await wait(cluster, "/ready") { $0.hasPrefix("200") }
-        #expect(try await problems(cluster).isEmpty)
+        try await wait(cluster, "/ready?for=append") { $0.hasPrefix("200") }
+        // The size of the database is measured only from time to time.
+        try await until { try await problems(cluster).isEmpty }
         try await cluster.ask(0, "POST", "/append?region=eu", #"{"key":"k","value":"v"}"#)
     }
 

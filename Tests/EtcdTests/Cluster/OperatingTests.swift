@@ -153,8 +153,8 @@ struct OperatingTests {
         }
         let cluster = try await NodeCluster(members: 1, replicas: 1)
         let port = cluster.nodes[0].port
-        func ready() async throws -> (status: Int, Ready) {
-            guard let answer = await NodeClient.ask(port, "GET", "/ready") else {
+        func ready(_ query: String = "?for=append") async throws -> (status: Int, Ready) {
+            guard let answer = await NodeClient.ask(port, "GET", "/ready" + query) else {
                 throw NodeCluster.Failure(description: "/ready gave no answer")
             }
             return (answer.status, try answer.decode(Ready.self))
@@ -169,6 +169,7 @@ struct OperatingTests {
         cluster.etcd.kill(0)
         (status, answer) = try await ready()
         #expect((status, answer.reason, answer.lastIndex) == (503, "logUnavailable", nil))
+        try await until { try await ready("").status == 503 }
         #expect(await NodeClient.ask(port, "GET", "/live")?.status == 200)
         #expect(await NodeClient.ask(port, "GET", "/health")?.status == 200)
         #expect(try await text(cluster, "GET", "/metrics").contains("holdfast_log_reachable 0\n"))

@@ -7,7 +7,7 @@ import NIOSSL
 import Platform
 import ServerAPI
 
-/// An HTTP client for `GET` requests to other nodes.
+/// An HTTP client for `GET` requests to other nodes and to etcd.
 struct ReplicaClient: Sendable {
     /// The reason why no complete response was received.
     struct Failure: Error, CustomStringConvertible {
@@ -20,16 +20,22 @@ struct ReplicaClient: Sendable {
     /// The read timeout between two parts of a response.
     private static let silenceTimeout = TimeAmount.seconds(60)
 
-    let credentials: Credentials
-    /// The token to send if the credentials have none.
-    var token: String?
+    /// The event loop of the connections.
+    let loop: any EventLoop
+    /// Returns the current TLS settings.
+    let tls: @Sendable () throws -> NIOSSLContext
+    /// Returns the current token; nil to send none.
+    let token: @Sendable () -> String?
 
     /// Returns the status code and the complete body of the response.
     func read(_ url: URL, atMost milliseconds: Int64) async throws(Failure) -> (status: Int, body: [UInt8]) {
         let response = await within(milliseconds) { () -> Result<(status: Int, body: [UInt8]), Failure>? in
             var body: [UInt8] = []
             do throws(Failure) {
-                let status = try await get(url) { body += $0.readableBytesView }
+                // The lookup times out first, so that the error names it.
+                let status = try await get(url, lookupMilliseconds: milliseconds * 2 / 3) {
+                    body += $0.readableBytesView
+                }
                 return .success((status, body))
             } catch {
                 return .failure(error)
@@ -40,12 +46,14 @@ struct ReplicaClient: Sendable {
     }
 
     /// Streams the response body to `take`, and returns the status code.
-    func get(_ url: URL, _ take: (ByteBuffer) throws -> Void) async throws(Failure) -> Int {
+    func get(_ url: URL, lookupMilliseconds: Int64 = 10_000, _ take: (ByteBuffer) throws -> Void)
+        async throws(Failure) -> Int
+    {
         do {
             // `take` may block while it writes the body to a file, so run on the global executor instead of the
             // caller's event loop.
             return try await withTaskExecutorPreference(globalConcurrentExecutor) {
-                try await connect(url).executeThenClose { inbound, outbound in
+                try await connect(url, lookupMilliseconds).executeThenClose { inbound, outbound in
                     let request: [HTTPClientRequestPart] = [.head(head(url)), .end(nil)]
                     // Ignore an error in sending the request, because reading the response below then fails with the
                     // cause.
@@ -72,7 +80,7 @@ struct ReplicaClient: Sendable {
         let host = ListenAddress.host(of: url)
         let name = host.contains(":") ? "[\(host)]" : host
         var headers: HTTPHeaders = ["Host": name + (url.port.map { ":\($0)" } ?? ""), "Connection": "close"]
-        if let token = credentials.tokens?.own ?? token { headers.add(name: "Authorization", value: "Bearer \(token)") }
+        if let token = token() { headers.add(name: "Authorization", value: "Bearer \(token)") }
         return HTTPRequestHead(
             version: .http1_1,
             method: .GET,
@@ -81,12 +89,13 @@ struct ReplicaClient: Sendable {
         )
     }
 
-    private func connect(_ url: URL) async throws -> Connection {
+    private func connect(_ url: URL, _ lookupMilliseconds: Int64) async throws -> Connection {
         let host = ListenAddress.host(of: url)
-        let context = url.scheme?.lowercased() == "https" ? try credentials.client() : nil
+        let context = url.scheme?.lowercased() == "https" ? try tls() : nil
         // SNI does not allow an IP address. The certificate is still verified against that address.
         let name = (try? SocketAddress(ipAddress: host, port: 0)) == nil ? host : nil
-        return try await ClientBootstrap(group: MultiThreadedEventLoopGroup.singleton)
+        return try await ClientBootstrap(group: loop)
+            .resolver(KnownAddresses(all: try await Self.addresses(of: host, within: lookupMilliseconds), loop: loop))
             .connectTimeout(Self.connectTimeout)
             .connect(host: host, port: url.port ?? (context == nil ? 80 : 443)) { channel in
                 channel.eventLoop.makeCompletedFuture {
@@ -100,6 +109,29 @@ struct ReplicaClient: Sendable {
                     return try Connection(wrappingChannelSynchronously: channel)
                 }
             }
+    }
+
+    private static func addresses(of host: String, within milliseconds: Int64) async throws(Failure) -> [String] {
+        do throws(HostLookup.Failure) {
+            return try await HostLookup.addresses(of: host, within: milliseconds)
+        } catch {
+            throw Failure(description: "the host name '\(host)' cannot be resolved: \(error)")
+        }
+    }
+
+    /// Gives SwiftNIO the addresses of a name that has been resolved, from which it picks one that works.
+    private struct KnownAddresses: Resolver, Sendable {
+        let all: [String]
+        let loop: any EventLoop
+
+        func initiateAQuery(host: String, port: Int) -> EventLoopFuture<[SocketAddress]> { addresses(.inet, port) }
+        func initiateAAAAQuery(host: String, port: Int) -> EventLoopFuture<[SocketAddress]> { addresses(.inet6, port) }
+        func cancelQueries() {}
+
+        private func addresses(_ family: NIOBSDSocket.ProtocolFamily, _ port: Int) -> EventLoopFuture<[SocketAddress]> {
+            let addresses = all.compactMap { try? SocketAddress(ipAddress: $0, port: port) }
+            return loop.makeSucceededFuture(addresses.filter { $0.protocol == family })
+        }
     }
 
     /// Closes the connection when the read timeout expires.
@@ -142,6 +174,13 @@ struct ReplicaClient: Sendable {
             let text = String(reflecting: error) + "\(error)"
             return Failure(description: meanings.first { text.contains($0.0) }?.1 ?? "\(error)")
         }
+    }
+}
+
+extension ReplicaClient {
+    /// Creates a client for the API of other nodes; `token` is sent if the credentials have none.
+    init(credentials: Credentials, token: String? = nil, on loop: any EventLoop) {
+        self.init(loop: loop, tls: { try credentials.client() }, token: { credentials.tokens?.own ?? token })
     }
 }
 

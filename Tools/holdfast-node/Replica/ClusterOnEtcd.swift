@@ -11,23 +11,45 @@ struct ClusterOnEtcd: Cluster {
     let log: EtcdLog
     let snapshots: HTTPSnapshots
     let client: ReplicaClient
+    let space: EtcdSpace
 
     var place: (endpoints: [String], prefix: String) { log.place }
 
+    var outage: (milliseconds: Int64, advice: String)? { log.outage.map { ($0.milliseconds, $0.advice) } }
+
+    var logServers: [LogServer] {
+        log.memberHealth.map { endpoint, outage in
+            LogServer(
+                endpoint: endpoint,
+                failingMs: outage?.milliseconds ?? 0,
+                failure: outage?.cause,
+                space: space[endpoint]
+            )
+        }
+    }
+
+    func monitorLog() async {
+        await withDiscardingTaskGroup { group in
+            group.addTask { await log.monitorMembers() }
+            for (endpoint, _) in log.memberHealth { group.addTask { await space.follow(endpoint) } }
+        }
+    }
+
     func lastIndex() async throws(HoldfastError) -> UInt64 { try await log.barrier() }
+
+    func leader() async throws(HoldfastError) -> String? { try await log.leader() }
+
+    func address(of member: String) async throws(HoldfastError) -> String? { try await log.node(member)?.address }
 
     func checkWrites() async throws(HoldfastError) { try await log.checkWrites() }
 
-    func progress() async throws(HoldfastError) -> ClusterProgress {
-        let (leader, last, reports) = (try await log.leader(), try await log.barrier(), try await log.members())
-        var addresses: [String: String] = [:]
-        for report in reports { addresses[report.member] = try await log.node(report.member)?.address }
-        return ClusterProgress(lastIndex: last, leader: leader, reports, addresses: addresses)
-    }
-
-    func get(_ url: String, within milliseconds: Int64) async -> JSON? {
-        guard let url = URL(string: url) else { return nil }
-        return (try? await client.read(url, atMost: milliseconds)).flatMap { try? JSON(parsing: $0.body) }
+    func get(_ url: String, within milliseconds: Int64) async throws -> JSON {
+        guard let url = URL(string: url) else { throw ReplicaClient.Failure(description: "that is not a URL") }
+        let response = try await client.read(url, atMost: milliseconds)
+        guard let json = try? JSON(parsing: response.body) else {
+            throw ReplicaClient.Failure(description: "the response has HTTP status \(response.status), and is not JSON")
+        }
+        return json
     }
 
     func publishSnapshot(of replica: Replica) async throws(HoldfastError) {

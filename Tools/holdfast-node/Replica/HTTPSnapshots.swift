@@ -17,9 +17,9 @@ struct HTTPSnapshots: SnapshotTransport {
     /// The URL path prefix under which snapshots are served.
     private static let path = "/snapshots/"
 
-    init(directory: String, _ endpoint: APIEndpoint) {
+    init(directory: String, base: String, _ client: ReplicaClient) {
         local = DirectoryTransport(path: directory)
-        (base, client) = (endpoint.base, ReplicaClient(credentials: endpoint.credentials))
+        (self.base, self.client) = (base, client)
     }
 
     func offer(_ path: String, _ manifest: SnapshotManifest) async throws(HoldfastError) -> SnapshotManifest {

@@ -18,32 +18,48 @@ extension NodeProcess {
         // The etcd client and the state machine share one of the HTTP server's event loops, so that an append on that
         // loop needs no thread switch.
         let executor = HandedExecutor { [loop = loops.next()] in loop.execute($0) }
+        let configuration = options.configuration(endpoints)
         let log: EtcdLog
         do {
             log = try await withTaskExecutorPreference(executor) {
-                try EtcdLog(options.configuration(endpoints), logger: logger)
+                try EtcdLog(configuration, logger: logger)
             }
         } catch let error as HoldfastError where error.code == .invalidConfiguration {
             throw ValidationError(printable(error.message))
         }
+        if isWildcard(url: endpoint.base) {
+            logger.warning(
+                "Other replicas cannot fetch snapshots from a wildcard address; give this replica --advertise",
+                metadata: ["holdfast.http": "\(endpoint.base)"]
+            )
+        }
+        let client = ReplicaClient(credentials: endpoint.credentials, on: diagnosticLoop)
+        let cluster = ClusterOnEtcd(
+            log: log,
+            snapshots: HTTPSnapshots(directory: directory + "/snapshots", base: endpoint.base, client),
+            client: client,
+            space: EtcdSpace(tls: configuration.tls, on: diagnosticLoop)
+        )
         try await closing(log.close) {
             let replica = retention.replica(name, logger, executor)
-            let cluster = try await connect(to: log, replica)
+            let identity = try await connect(to: cluster, replica)
             let machine = try await FailoverStateMachine.open(
                 at: directory + "/replica",
-                cluster: cluster,
+                cluster: identity,
                 log: log,
                 replica: replica,
                 options: storeOptions
             )
             try await closing(machine.close) {
-                try await serve(machine, log, replica)
+                try await serve(machine, cluster, replica)
             }
         }
     }
 
-    private func serve(_ machine: FailoverStateMachine, _ log: EtcdLog, _ options: ReplicaOptions) async throws {
-        let cluster = cluster(on: log)
+    private func serve(_ machine: FailoverStateMachine, _ cluster: ClusterOnEtcd, _ options: ReplicaOptions)
+        async throws
+    {
+        let log = cluster.log
         let replica = Replica(machine, log, transport: cluster.snapshots, options: options) { replica in
             try await deliver(from: ReplicatedController(replica).target)
         }
@@ -67,23 +83,16 @@ extension NodeProcess {
         }
     }
 
-    private func cluster(on log: EtcdLog) -> ClusterOnEtcd {
-        ClusterOnEtcd(
-            log: log,
-            snapshots: HTTPSnapshots(directory: directory + "/snapshots", endpoint),
-            client: ReplicaClient(credentials: endpoint.credentials)
-        )
-    }
-
     /// Returns the cluster ID of the log, and serves reads of the local state for as long as etcd does not respond.
     ///
     /// The replica itself does not run meanwhile, so it writes nothing to a log that may turn out to be another one.
-    private func connect(to log: EtcdLog, _ options: ReplicaOptions) async throws -> [UInt8] {
-        if let cluster = await within(1000, { try? await log.identity().cluster }) { return cluster }
+    private func connect(to cluster: ClusterOnEtcd, _ options: ReplicaOptions) async throws -> [UInt8] {
+        let log = cluster.log
+        if let identity = await within(1000, { try? await log.identity().cluster }) { return identity }
         try Task.checkCancellation()
         let machine = await FailoverStateMachine.openWithoutLog(at: directory + "/replica", options: storeOptions)
         let reader = machine.map {
-            api(of: ReplicaBackend(ReplicatedController(Replica($0, log, options: options)), cluster(on: log)))
+            api(of: ReplicaBackend(ReplicatedController(Replica($0, log, options: options)), cluster))
         }
         // Otherwise systemd would restart the replica after its start timeout.
         ServiceManager.reportReady()
@@ -106,8 +115,9 @@ extension NodeProcess {
                 return try await log.identity().cluster
             } catch {
                 guard error.code == .logUnavailable || error.code == .outcomeUnknown else { throw error }
+                gate.noteLogFailure(error.message)
                 if outage.admit() != nil {
-                    logger.warning("etcd is not responding; retrying", metadata: ["holdfast.error": "\(error)"])
+                    logger.warning("The log cannot be reached; retrying", metadata: ["holdfast.error": "\(error)"])
                 }
                 try await Task.sleep(for: .milliseconds(500))
             }

@@ -1,6 +1,7 @@
 #if Server
 import Logging
 import NIOCore
+import NIOPosix
 import Platform
 import ServerAPI
 
@@ -11,6 +12,8 @@ final class Listener: ChannelDuplexHandler, @unchecked Sendable {
     typealias InboundIn = any Channel
     typealias OutboundIn = Never
 
+    /// How many connections the kernel queues for the server.
+    static let backlog: CInt = 1024
     /// How many connections the server accepts beyond the limit, only to reject them with an error message.
     private static let refusedMax = 64
     /// The number of file descriptors that are reserved for the store, etcd, deliveries and the control socket.
@@ -27,7 +30,19 @@ final class Listener: ChannelDuplexHandler, @unchecked Sendable {
     private var isAborted = false
     private let messages = LogThrottle()
 
-    init(_ server: APIServer) { (self.server, loop, bodies) = (server, server.loops.next(), BodyMemory(server.limits)) }
+    /// Creates a listener; the bodies of its requests count towards the same limit as those of `other`.
+    init(_ server: APIServer, sharingMemoryWith other: Listener? = nil) {
+        (self.server, loop, bodies) = (server, server.loops.next(), other?.bodies ?? BodyMemory(server.limits))
+    }
+
+    /// Creates the channel that this listener handles.
+    var bootstrap: ServerBootstrap {
+        ServerBootstrap(group: loop, childGroup: server.loops)
+            .serverChannelOption(.backlog, value: Self.backlog)
+            .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
+            .serverChannelInitializer { $0.pipeline.addHandler(self) }
+            .childChannelOption(.allowRemoteHalfClosure, value: true)
+    }
 
     /// Closes each connection after its current request, and waits for all; the socket must be closed already.
     func drain() async throws {

@@ -26,7 +26,8 @@ extension Diagnostics {
             throw error
         }
         note(.ok, "node", "The node responds. To check its files, run 'holdfast doctor' on its machine.")
-        let isReadable = !problems.contains { [.logUnreachable, .noDeployment, .storeUnusable].contains($0.kind) }
+        let unreadable: [ProblemKind?] = [.logUnreachable, .noDeployment, .storeUnusable, .diskStalled]
+        let isReadable = !problems.contains { unreadable.contains($0.kind) }
         if isReadable {
             holder = (try? node.owner()).map(Advice.owner)
             checkContents()

@@ -9,13 +9,23 @@ package protocol Cluster: Sendable {
     /// The addresses of the etcd servers that store the replicated log, and the prefix of the log's keys in etcd.
     var place: (endpoints: [String], prefix: String) { get }
 
+    /// For how long etcd has not served this replica, and why; nil if its last request has succeeded.
+    var outage: (milliseconds: Int64, advice: String)? { get }
+    /// The state of each of etcd's members, as ``monitorLog()`` last found it.
+    var logServers: [LogServer] { get }
+
+    /// Keeps ``logServers`` up to date until the task is cancelled.
+    func monitorLog() async
     /// The index of the log's last entry.
     func lastIndex() async throws(HoldfastError) -> UInt64
-    func progress() async throws(HoldfastError) -> ClusterProgress
+    /// The name of the leader; nil while there is none.
+    func leader() async throws(HoldfastError) -> String?
+    /// The URL of a replica's HTTP API; nil if it has not registered one.
+    func address(of member: String) async throws(HoldfastError) -> String?
     /// Throws if the log is not accepting writes.
     func checkWrites() async throws(HoldfastError)
-    /// Sends a `GET` to another replica; returns nil if it fails or times out.
-    func get(_ url: String, within milliseconds: Int64) async -> JSON?
+    /// Sends a `GET` to another replica, and returns the body of its response, whatever the status.
+    func get(_ url: String, within milliseconds: Int64) async throws -> JSON
     func publishSnapshot(of replica: Replica) async throws(HoldfastError)
     /// The path of the named snapshot file, which other replicas can download from this one.
     func path(ofSnapshot name: String) -> String
@@ -77,12 +87,12 @@ package struct ReplicaBackend: Backend {
 
     /// Reads the progress of all replicas; returns nil if the log does not respond in time.
     func progress(within milliseconds: Int64) async -> ClusterProgress? {
-        await within(milliseconds) { try? await cluster.progress() }
+        await within(milliseconds) { try? await ClusterProgress(replica, cluster) }
     }
 
     /// The reason why the log is rejecting writes; nil while it accepts them.
-    func writeFailure() async -> String? {
-        let failure = await within(1000) { () -> String? in
+    func writeFailure(within milliseconds: Int64) async -> String? {
+        let failure = await within(milliseconds) { () -> String? in
             do throws(HoldfastError) {
                 try await cluster.checkWrites()
                 return ""
@@ -90,6 +100,9 @@ package struct ReplicaBackend: Backend {
                 return error.message
             }
         }
-        return failure.map { $0.isEmpty ? nil : $0 } ?? "etcd is not responding."
+        return failure.map { $0.isEmpty ? nil : $0 } ?? logFailure
     }
+
+    /// Why a request to the log has just failed or timed out, as sentences.
+    var logFailure: String { cluster.outage?.advice ?? "etcd is not responding." }
 }

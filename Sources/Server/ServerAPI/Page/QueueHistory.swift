@@ -17,11 +17,12 @@ final class QueueHistory: Sendable {
     private let samples = Lock<[Sample]>([])
 
     /// Takes samples until the task is cancelled.
-    func follow(_ backend: any Backend) async throws {
+    func follow(_ backend: any Backend, _ observer: StoreObserver) async throws {
         while true {
+            let queues = try? await observer.facts().view.queues
             // Take no samples while the replica catches up with the log: it then applies hours of writes in seconds,
             // which would distort the rates.
-            if backend.replicated?.replica.catchingUpTo == nil, let queues = try? await backend.view(.local).queues {
+            if backend.replicated?.replica.catchingUpTo == nil, let queues {
                 let sample = sample(queues, at: backend.time)
                 samples.withLock { $0 = $0.suffix(Self.samplesMax - 1) + [sample] }
             }

@@ -29,9 +29,9 @@ enum StatusPage {
 extension NodeAPI {
     /// Builds the response to `/overview`: the status, its problems, and the last hour of each queue's statistics.
     func overview() async throws -> JSON {
-        let status = try await status()
-        let problems = try ClusterStatus(status).problems(server().address)
-        let now = history.sample(try await backend.view(.local).queues, at: backend.time)
+        let (status, facts) = try await status()
+        let problems = try ClusterStatus(status).problems(facts.server.address)
+        let now = history.sample(facts.view.queues, at: backend.time)
         return .object([
             ("status", status), ("problems", .array(problems.map(\.json))), ("history", history.json(and: now)),
         ])

@@ -13,18 +13,18 @@ extension Route {
             returns: .json(["live": .flag, "member": .text, "message?": .text])
         ) {
             api,
-            _ in api.live()
+            _ in await api.live()
         },
         .get(
             "/ready",
             nil,
-            "Readiness check: whether the node can serve requests.",
+            "Readiness check: whether clients should use this node. With for=append, whether it accepts appends.",
             nil,
             returns: .json([
                 "ready": .flag, "member": .text, "appliedIndex": .count, "lastIndex?": .count, "reason?": .text,
                 "message?": .text,
             ])
-        ) { api, _ in await api.ready() },
+        ) { api, request in await api.ready(forAppends: request.query["for"] == "append") },
         .get(
             "/health",
             nil,
@@ -33,7 +33,7 @@ extension Route {
             returns: .other(type: "text/plain")
         ) {
             api,
-            _ in api.health()
+            _ in await api.health()
         },
     ]
 
@@ -41,7 +41,7 @@ extension Route {
     static let status: [Route] =
         probes + [
             .get("/status", .read, "Shows all replicas and regions.", [], returns: .json(statusSchema)) { api, _ in
-                .json(try await api.status())
+                .json(try await api.status().json)
             },
             .get(
                 "/overview",
@@ -91,17 +91,28 @@ extension Route {
             "hasAddress?": .flag,
             "delivery?": delivery, "limitUse?": .number,
         ]
+    private static let diskDelay: Schema = [
+        "pendingMs": .integer, "slowOperations": .count, "slowMs": .integer, "calmMs": .integer,
+    ]
     private static let statusSchema: Schema = [
         "member": .text, "mode": .choice(["local", "replicated"]), "version": .text, "appliedIndex": .count,
         "lastIndex?": .count,
-        "log?": ["endpoints": .list(.text), "prefix": .text, "writeFailure?": .text], "leader?": .text,
-        "epoch?": .count,
+        "log?": [
+            "endpoints": .list(.text), "prefix": .text, "failure?": .text, "writeFailure?": .text,
+            "members": .list([
+                "endpoint": .text, "failingMs": .integer, "failure?": .text,
+                "space?": ["sizeBytes": .count, "usedBytes": .count, "quotaBytes": .count],
+            ]),
+        ],
+        "leader?": .text, "epoch?": .count,
         "actingPrimary?": .region, "configuration?": .configuration, "awaitsPrimary?": .flag,
         "replicas": .list([
             "member": .text, "address?": .text, "syncedIndex": .count, "lag": .count, "silentMs": .integer,
             "disk?": ["freeBytes": .count, "totalBytes": .count, "reserveBytes": .count, "isWaiting": .flag],
+            "diskDelay?": diskDelay, "clockErrorMs?": .integer, "snapshotFailure?": .text,
+            "contact?": ["failure?": .text, "failures": .count, "obstacle?": .text],
         ]),
-        "disk?": ["freeBytes": .count, "totalBytes": .count],
+        "disk?": ["freeBytes": .count, "totalBytes": .count], "diskDelay": diskDelay,
         "regions": .list(regionStatus), "needsCredentials": .flag, "exposure?": .text, "credentialsProblem?": .text,
         "configurationProblem?": .text, "certificates": .list(["path": .text, "validMs": .integer]),
         "totalLimitUse?": .number, "refusal?": ["code": .text, "message": .text],

@@ -1,16 +1,21 @@
-package import RaftApply
+internal import Holdfast
+internal import RaftApply
 internal import TextFormats
 
 /// The leader and the progress of each replica, as stored in etcd.
-package struct ClusterProgress: Sendable {
+struct ClusterProgress: Sendable {
     struct Member: Sendable {
         var report: MemberReport
         /// The address of its HTTP API; nil if the replica has not registered one.
         var address: String?
         /// The number of log entries by which this replica's synced state is behind the most advanced replica's.
         var lag: UInt64
-        /// How much older this replica's last progress report is than the newest report of any replica.
+        /// For how long this node has been reading the same report of the replica.
         var silentMilliseconds: Int64
+        /// Whether its reports arrive on time.
+        var isReporting: Bool
+        /// By how much its wall clock is ahead of the other replicas'; nil if that is not known.
+        var clockErrorMilliseconds: Int64?
     }
 
     /// The index of the log's last entry.
@@ -18,23 +23,31 @@ package struct ClusterProgress: Sendable {
     /// The name of the leader; nil while there is none.
     var leader: String?
     /// Every replica, sorted by name.
-    var members: [Member]
+    var members: [Member] = []
 
-    /// Computes each replica's lag from the `reports`; `addresses` maps replica names to the URLs of their HTTP APIs.
-    package init(lastIndex: UInt64, leader: String?, _ reports: [MemberReport], addresses: [String: String]) {
-        (self.lastIndex, self.leader) = (lastIndex, leader)
+    /// Reads the progress from the log, in two round trips, so that a busy etcd does not seem to be down.
+    init(_ replica: Replica, _ cluster: any Cluster) async throws {
+        async let (name, last) = (cluster.leader(), cluster.lastIndex())
+        let table = try await replica.readMembers()
+        let addresses = try await withThrowingTaskGroup(of: (String, String?).self) { group in
+            for member in table.members.map(\.report.member) {
+                group.addTask { (member, try await cluster.address(of: member)) }
+            }
+            return try await group.reduce(into: [String: String]()) { $0[$1.0] = $1.1 }
+        }
+        (leader, lastIndex) = try await (name, last)
         // Compare with the most advanced replica, and not with the log's end: reports are up to a second old, so every
         // replica would seem to be behind.
-        let furthest = reports.map(\.syncedIndex).max() ?? 0
-        let newest = reports.map(\.at).max() ?? 0
-        members = []
-        for report in reports.sorted(by: { $0.member < $1.member }) {
+        let furthest = table.members.map(\.report.syncedIndex).max() ?? 0
+        for member in table.members {
             members.append(
                 Member(
-                    report: report,
-                    address: addresses[report.member],
-                    lag: furthest - report.syncedIndex,
-                    silentMilliseconds: max(0, newest - report.at)
+                    report: member.report,
+                    address: addresses[member.report.member],
+                    lag: furthest - member.report.syncedIndex,
+                    silentMilliseconds: member.silentMilliseconds,
+                    isReporting: table.isReporting(member),
+                    clockErrorMilliseconds: replica.clockError(of: member, in: table)
                 )
             )
         }
@@ -42,17 +55,30 @@ package struct ClusterProgress: Sendable {
 }
 
 extension ClusterProgress.Member {
-    var json: JSON {
-        .object([
-            ("member", report.member.json), ("address", address.json), ("syncedIndex", report.syncedIndex.json),
-            ("lag", lag.json), ("silentMs", silentMilliseconds.json), ("missingSnapshot", report.missingSnapshot.json),
-            ("disk", (report.space?.members.json).json),
-        ])
+    /// The replica's row in the status; `contact` is the result of this node's last request to it.
+    func json(_ contact: ReplicaContacts.Contact?) -> JSON {
+        let contact = contact.map { contact -> JSONFields in
+            ["failure": contact.failure, "failures": contact.failuresWhileRunning, "obstacle": contact.obstacle]
+        }
+        let members: JSONFields = [
+            "member": report.member, "address": address.json, "syncedIndex": report.syncedIndex, "lag": lag,
+            "silentMs": silentMilliseconds, "missingSnapshot": report.missingSnapshot.json,
+            "disk": (report.space?.members.json).json, "diskDelay": report.health?.disk.members,
+            "clockErrorMs": clockErrorMilliseconds, "snapshotFailure": report.health?.snapshotFailure,
+            "contact": contact,
+        ]
+        return members.json
     }
 }
 
 extension ReplicaSpace {
     fileprivate var members: JSONFields {
         ["freeBytes": freeBytes, "totalBytes": totalBytes, "reserveBytes": reserveBytes, "isWaiting": isWaiting]
+    }
+}
+
+extension DiskDelay {
+    var members: JSONFields {
+        ["pendingMs": pendingMs, "slowOperations": slowOperations, "slowMs": slowMs, "calmMs": calmMs]
     }
 }

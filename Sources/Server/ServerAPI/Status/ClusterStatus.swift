@@ -1,4 +1,5 @@
 internal import Foundation
+internal import Holdfast
 package import TextFormats
 
 /// The response to `GET /status`, from which `holdfast-node status` builds its tables.
@@ -13,6 +14,10 @@ package struct ClusterStatus: Decodable {
         var prefix: String
         /// The reason why etcd is rejecting writes although it responds; nil while it accepts them.
         var writeFailure: String?
+        // Earlier releases do not send the following fields.
+        /// Why the node that was queried cannot read the log; nil if it can.
+        var failure: String?
+        var members: [LogServer]?
     }
 
     struct Replica: Decodable {
@@ -23,6 +28,19 @@ package struct ClusterStatus: Decodable {
         var missingSnapshot: UInt64?
         /// The replica's disk space; nil if the replica runs a version that does not report it.
         var disk: Disk?
+        // Earlier releases do not send the following fields.
+        var diskDelay: DiskDelay?
+        /// By how much its wall clock is ahead of the other replicas'.
+        var clockErrorMs: Int64?
+        var snapshotFailure: String?
+        var contact: Contact?
+    }
+
+    /// The result of the queried node's last request to a replica; see ``ReplicaContacts``.
+    struct Contact: Decodable {
+        var failure: String?
+        var failures: Int
+        var obstacle: String?
     }
 
     struct Disk: Decodable {
@@ -124,6 +142,7 @@ package struct ClusterStatus: Decodable {
     var certificates: [Certificate]?
     /// The disk of the node that was queried.
     var disk: Disk?
+    var diskDelay: DiskDelay?
     /// How close the total limit is to rejecting writes, which it does at 1; nil without one.
     var totalLimitUse: Double?
     /// Why the store of the node that was queried rejects all appends; nil if it accepts them.

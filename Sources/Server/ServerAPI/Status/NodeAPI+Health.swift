@@ -5,19 +5,26 @@ internal import TextFormats
 
 /// The health checks for supervisors, load balancers and operators.
 extension NodeAPI {
-    private typealias Obstacle = (reason: String, message: String)
+    /// Why a node accepts no appends.
+    private struct Obstacle {
+        var reason: String
+        var message: String
+        /// Whether the other replicas have the same trouble, or requests must cure it, so that clients should stay.
+        var isShared = false
+    }
 
-    /// The timeouts of the readiness check: for etcd to return the log's last index, and for the replica to apply the
-    /// log up to that index.
-    private static let (logMilliseconds, catchUpMilliseconds): (Int64, Int64) = (1000, 500)
+    /// How long a replica stays ready without a response from etcd.
+    ///
+    /// Losing one member of etcd can cost two attempts of 3 s: one during the election, and one at the lost member.
+    private static let outageMillisecondsMax: Int64 = 7000
 
     /// The health check, which fails if the store has stopped or is gone, or the replica is waiting for a snapshot.
     ///
     /// An etcd outage alone does not make it fail.
-    func health() -> APIResponse {
+    func health() async -> APIResponse {
         let replica = backend.replicated?.replica
         let missing = replica?.missingSnapshot.map { "waits for a snapshot that is newer than index \($0)" }
-        let trouble = backend.defect.map { "stopped: \($0)" } ?? missing
+        let trouble = await observer.defect().map { "stopped: \($0)" } ?? missing
         // A failure to trim the log appears in the text but does not fail the check, because the replica still works.
         let trim = replica?.trimFailure.map { "; the log grows, since it cannot be trimmed: \($0)" } ?? ""
         return .text(
@@ -29,58 +36,95 @@ extension NodeAPI {
     /// The liveness check; if it fails, a supervisor should restart the process.
     ///
     /// A restart takes a new LOCK file, but does not bring back a data file that was moved or removed.
-    func live() -> APIResponse {
-        let failure = backend.defect.flatMap { $0.reason == .movedStore ? nil : $0 }
+    func live() async -> APIResponse {
+        let failure = await observer.defect().flatMap { $0.reason == .movedStore ? nil : $0 }
         let members: JSONFields = ["live": failure == nil, "member": backend.name, "message": failure.map { "\($0)" }]
         return .json(members.json, failure == nil ? 200 : 503)
     }
 
-    /// The readiness check, which succeeds if the node can accept appends.
+    /// The readiness check, which fails if clients should rather use another replica.
     ///
-    /// A replica must have applied every entry that the log had when the request arrived, and the log must accept
-    /// writes.
-    func ready() async -> APIResponse {
-        var last: UInt64? = 0
-        if let cluster = backend.replicated?.cluster {
-            last = await within(Self.logMilliseconds) { try? await cluster.lastIndex() }
-        }
-        let obstacle = await obstacle(last)
+    /// A trouble that all replicas share only appears in the body. Failing for it would empty the load balancer's pool,
+    /// and so stop the heartbeats and the acknowledgements too. With `forAppends`, any obstacle to an append fails.
+    func ready(forAppends: Bool) async -> APIResponse {
+        async let refusal = observer.refusal()
+        // The default check must respond within the second that HAProxy and Kubernetes allow.
+        let log = await backend.replicated?.checkLog(within: forAppends ? 1000 : 500)
+        let obstacles = obstacles(await refusal, log)
+        let obstacle = obstacles.first { !$0.isShared } ?? obstacles.first
+        let isReady = obstacle.map { $0.isShared && !forAppends } ?? true
         let members: JSONFields = [
-            "ready": obstacle == nil, "member": backend.name, "appliedIndex": backend.appliedIndex,
-            "lastIndex": last.json,
-            "reason": obstacle?.reason, "message": obstacle?.message,
+            "ready": isReady, "member": backend.name, "appliedIndex": backend.appliedIndex,
+            "lastIndex": (log == nil ? 0 : log?.lastIndex).json, "reason": obstacle?.reason,
+            "message": obstacle?.message,
         ]
-        return .json(members.json, obstacle == nil ? 200 : 503)
+        return .json(members.json, isReady ? 200 : 503)
     }
 
-    private func obstacle(_ last: UInt64?) async -> Obstacle? {
-        guard shutdown.phase == .running else { return ("stopping", "The node is shutting down.") }
-        if let refusal = await backend.refusal() {
-            return refusal.code == .full ? ("full", refusal.message) : ("stopped", "The store has stopped: \(refusal)")
+    private func obstacles(_ refusal: HoldfastError?, _ log: LogCheck?) -> [Obstacle] {
+        guard shutdown.phase == .running else {
+            return [Obstacle(reason: "stopping", message: "The node is shutting down.")]
         }
-        if let replicated = backend.replicated, let obstacle = await Self.obstacle(last, replicated) { return obstacle }
-        return backend.target?.machine == nil ? ("notConfigured", HoldfastError.awaitsConfigure.message) : nil
+        let replica = backend.replicated?.replica
+        var obstacles: [Obstacle] = []
+        if let refusal, refusal.code == .full {
+            let isOwn = replica.map { $0.isWaitingForSpace && $0.hasSubstitute } ?? false
+            obstacles.append(Obstacle(reason: "full", message: refusal.message, isShared: !isOwn))
+        } else if let refusal {
+            obstacles.append(Obstacle(reason: "stopped", message: "The store has stopped: \(refusal)"))
+        }
+        let delay = observer.delay
+        if let diagnosis = delay.diagnosis {
+            // A local node with a slow disk is still better than none.
+            let isOwn = replica.map { $0.diskFault != nil || delay.isStalled && $0.hasSubstitute } ?? delay.isStalled
+            obstacles.append(Obstacle(reason: "stalled", message: "The disk \(diagnosis).", isShared: !isOwn))
+        }
+        if let replicated = backend.replicated, let log { obstacles += Self.obstacles(log, replicated) }
+        if backend.target?.machine == nil {
+            obstacles.append(Obstacle(reason: "notConfigured", message: HoldfastError.awaitsConfigure.message))
+        }
+        return obstacles
     }
 
-    private static func obstacle(_ last: UInt64?, _ backend: ReplicaBackend) async -> Obstacle? {
+    private static func obstacles(_ log: LogCheck, _ backend: ReplicaBackend) -> [Obstacle] {
         let replica = backend.replica
         if let missing = replica.missingSnapshot {
-            return (
-                "needsSnapshot",
-                """
-                The log was trimmed beyond this replica's state, and there is no snapshot newer than index \
-                \(missing) yet. The replica will retry.
-                """
-            )
+            let message =
+                replica.snapshotFailure
+                ?? "The log was trimmed beyond this replica's state, and there is no snapshot newer than index "
+                + "\(missing) yet. The replica will retry."
+            return [Obstacle(reason: "needsSnapshot", message: message)]
         }
-        guard let last else { return ("logUnavailable", "etcd is not responding.") }
-        if let failure = await backend.writeFailure() { return ("logUnavailable", "etcd takes no writes: \(failure)") }
-        guard await within(catchUpMilliseconds, { try? await replica.wait(for: .index(last)) }) == nil else {
-            return nil
+        var obstacles: [Obstacle] = []
+        if let failure = log.failure {
+            let isCutOff = backend.cluster.outage?.milliseconds ?? 0 > outageMillisecondsMax
+            obstacles.append(Obstacle(reason: "logUnavailable", message: failure, isShared: !isCutOff))
         }
-        return (
-            "behind",
-            "The replica has applied index \(backend.appliedIndex), but the log ends at \(last). It is catching up."
-        )
+        // A replica that only trails the end of the log may be as fast as all the others.
+        let isOwn = !replica.isUpToDate || replica.isLagging
+        if log.lastIndex.map({ backend.appliedIndex < $0 }) ?? isOwn {
+            let end = (log.lastIndex ?? replica.catchingUpTo).map { ", but the log ends at \($0)" } ?? ""
+            let message = "The replica has applied index \(backend.appliedIndex)\(end). It is catching up."
+            obstacles.append(Obstacle(reason: "behind", message: message, isShared: !isOwn))
+        }
+        return obstacles
+    }
+}
+
+/// The result of asking the log for its last index, and whether it accepts writes.
+private struct LogCheck {
+    var lastIndex: UInt64?
+    var failure: String?
+}
+
+extension ReplicaBackend {
+    /// Asks the log, and then waits half as long for the replica to apply its last index.
+    fileprivate func checkLog(within milliseconds: Int64) async -> LogCheck {
+        async let writeFailure = writeFailure(within: milliseconds)
+        guard let last = await within(milliseconds, { try? await cluster.lastIndex() }) else {
+            return LogCheck(failure: logFailure)
+        }
+        if appliedIndex < last { _ = await within(milliseconds / 2) { try? await replica.wait(for: .index(last)) } }
+        return LogCheck(lastIndex: last, failure: await writeFailure.map { "etcd takes no writes: \($0)" })
     }
 }

@@ -11,22 +11,27 @@ extension NodeAPI {
 
     func metrics() async throws -> String {
         var exposition = Exposition()
-        let view = try await backend.view(.local)
+        let facts = try await observer.facts()
+        let (view, stored, server) = (facts.view, facts.metrics, facts.server)
         let progress = await backend.replicated?.progress(within: Self.logMilliseconds)
-        let failure = progress == nil ? nil : await backend.replicated?.writeFailure()
+        let failure = progress == nil ? nil : await backend.replicated?.writeFailure(within: Self.logMilliseconds)
         backend.replicated?.add(to: &exposition, progress, takesWrites: progress != nil && failure == nil)
-        let status = try ClusterStatus(try await status(view, progress, writeFailure: failure, asksLeader: false))
+        let status = try ClusterStatus(try await status(facts, progress, writeFailure: failure, asksLeader: false))
         exposition.add(problems: status.problems("").map(\.kind))
         LibraryMetrics.shared.add(to: &exposition, regions: view.queues.map(\.region), isSending: backend.isSending)
-        let stored = try await backend.target?.store.read { (view) throws(HoldfastError) in try QueueMetrics(view) }
         stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time)
         addDeployment(view, to: &exposition)
         addProblems(view, stored?.comparison, to: &exposition)
-        if let disk = try? FileSystem.space(at: backend.path) {
+        if let disk = facts.space {
             exposition.add("holdfast_disk_free_bytes", "The free space on the disk of this node.", disk.free)
             exposition.add("holdfast_disk_size_bytes", "The total size of this node's disk.", disk.total)
         }
-        let server = server()
+        exposition.add(
+            "holdfast_disk_pending_seconds",
+            .gauge,
+            help: "The age of the oldest unfinished disk operation of this node.",
+            [([], .real(Double(observer.delay.pendingMs) / 1000))]
+        )
         exposition.add(
             "holdfast_dropped_log_lines_total",
             .counter,
@@ -145,10 +150,18 @@ extension ReplicaBackend {
         exposition.add("holdfast_replica_leading", "1 while this replica is the leader.", replica.isLeading ? 1 : 0)
         exposition.add(
             "holdfast_replica_trim_failing",
-            "1 while the leader cannot trim the log, which therefore grows.",
+            "1 while this replica cannot trim the log or compact etcd, which therefore grows.",
             replica.trimFailure == nil ? 0 : 1
         )
         exposition.add(logTakesWrites: takesWrites)
+        exposition.add(
+            "holdfast_etcd_quota_ratio",
+            .gauge,
+            help: "The size of the etcd member's database divided by its quota; etcd rejects all writes at 1.",
+            cluster.logServers.compactMap { server in
+                server.space.map { ([("endpoint", server.endpoint)], .real($0.quotaUse)) }
+            }
+        )
         progress?.add(to: &exposition)
     }
 }
@@ -180,8 +193,16 @@ extension ClusterProgress {
         exposition.add(
             "holdfast_replica_silent_seconds",
             .gauge,
-            help: "The age of the replica's report, compared with the newest one.",
+            help: "For how long this node has seen no new report of the replica.",
             members.map { ([("member", $0.report.member)], .real(Double($0.silentMilliseconds) / 1000)) }
+        )
+        exposition.add(
+            "holdfast_replica_clock_error_seconds",
+            .gauge,
+            help: "By how much the replica's wall clock is ahead of the median of all replicas; negative if behind.",
+            members.compactMap { member in
+                member.clockErrorMilliseconds.map { ([("member", member.report.member)], .real(Double($0) / 1000)) }
+            }
         )
     }
 }

@@ -23,8 +23,6 @@ package struct Problem {
 }
 
 extension ClusterStatus {
-    /// A replica is reported as down if it has not reported its progress for this long.
-    private static let silentMilliseconds: Int64 = 10_000
     /// A certificate is reported as a problem once it expires within this time, which is two weeks.
     private static let renewalMilliseconds: Int64 = 14 * 86_400_000
 
@@ -40,33 +38,8 @@ extension ClusterStatus {
     }
 
     private func clusterProblems(_ address: String) -> [Problem] {
-        guard lastIndex != nil else {
-            return [
-                Problem(
-                    .logUnreachable,
-                    text:
-                        """
-                        etcd is not responding to \(member). Changes are rejected, no queue is delivered, and \
-                        this status is the last that \(member) saw. It recovers automatically when etcd is back.
-                        """,
-                    next: "\(etcdctl) endpoint status -w table"
-                )
-            ]
-        }
-        var problems = log?.writeFailure.map { [writes($0)] } ?? []
-        if leader == nil {
-            problems.append(
-                Problem(
-                    .noLeader,
-                    text: """
-                        There is no leader, so no queue is delivered. If any replica is working, it becomes the \
-                        leader within 10 s.
-                        """,
-                    next: "holdfast-node status --node \(quoted(address))"
-                )
-            )
-        }
-        problems += replicas.compactMap { problem($0, address) }
+        guard lastIndex != nil else { return [logUnreachable] }
+        var problems = logProblems + replicaProblems(address)
         // With write-ahead replication, the reset of the log finds the primary without an operator.
         if awaitsPrimary == true, regions.allSatisfy({ $0.database == nil }) {
             let command = "curl -d '' \(quoted(address + "/clear-resync?region=REGION"))"
@@ -120,6 +93,7 @@ extension ClusterStatus {
             )
         }
         if isLocal, let problem = disk?.problem(of: member) { problems.append(problem) }
+        if let problem = diskDelay?.problem(of: isLocal ? member : "replica \(member)") { problems.append(problem) }
         let reload = "the file on \(member); it is reloaded without a restart"
         let files: [(ProblemKind, String?)] = [
             (.credentials, credentialsProblem), (.configuration, configurationProblem),
@@ -147,44 +121,6 @@ extension ClusterStatus {
     }
 
     private var nodes: String { isLocal ? "the node" : "all replicas" }
-
-    /// The `etcdctl` command with its `--endpoints` option, to which a subcommand is appended.
-    private var etcdctl: String { "etcdctl --endpoints=\(log?.endpoints.joined(separator: ",") ?? "...")" }
-    private var prefix: String { log?.prefix ?? "holdfast/" }
-
-    private func writes(_ failure: String) -> Problem {
-        let text =
-            "etcd is rejecting writes, so all changes fail, no queue shrinks, and no failover is possible. \(failure)"
-        guard failure.contains("NOSPACE") else {
-            return Problem(.logRejectsWrites, text: text, next: "\(etcdctl) endpoint status -w table")
-        }
-        let revision = #"get \#(prefix)head -w json | grep -o '"revision":[0-9]*' | grep -o '[0-9]*'"#
-        return Problem(
-            .logRejectsWrites,
-            text: text,
-            next: "\(etcdctl) compact $(\(etcdctl) \(revision)); \(etcdctl) defrag; \(etcdctl) alarm disarm"
-        )
-    }
-
-    private func problem(_ replica: Replica, _ address: String) -> Problem? {
-        if replica.silentMs > Self.silentMilliseconds {
-            return Problem(
-                .replicaSilent,
-                text:
-                    "Replica \(replica.member) has not reported for \(duration(replica.silentMs)). The log grows "
-                    + "until it is back or removed.",
-                advice: "start it; if it is gone for good: \(etcdctl) del \(prefix)member/\(replica.member)"
-            )
-        }
-        if let problem = replica.disk?.problem(of: "replica \(replica.member)") { return problem }
-        guard replica.missingSnapshot != nil else { return nil }
-        return Problem(
-            .needsSnapshot,
-            text:
-                "Replica \(replica.member) is waiting for a snapshot. The leader will publish one. To publish one now:",
-            next: "curl -d '' \(quoted(address + "/snapshot"))"
-        )
-    }
 
     // MARK: Regions
 
@@ -377,7 +313,7 @@ extension ClusterStatus {
 }
 
 extension ClusterStatus.Disk {
-    fileprivate func problem(of node: String) -> Problem? {
+    func problem(of node: String) -> Problem? {
         let reserve = reserveBytes ?? 0
         let effect: String
         if isWaiting == true {
@@ -401,6 +337,18 @@ extension ClusterStatus.Disk {
     }
 }
 
+extension DiskDelay {
+    func problem(of node: String) -> Problem? {
+        diagnosis.map {
+            Problem(
+                .diskStalled,
+                text: "The disk of \(node) \($0). No acknowledged write is lost.",
+                advice: "check that disk and the kernel's log; the process continues by itself once the disk responds"
+            )
+        }
+    }
+}
+
 extension ClusterStatus.Region {
     /// This region's status as a `Health.Region`, from which its problems are derived.
     ///
@@ -419,4 +367,4 @@ extension ClusterStatus.Region {
 }
 
 /// Quotes `text` as one word for a shell.
-private func quoted(_ text: String) -> String { "'" + text.replacing("'", with: #"'\''"#) + "'" }
+func quoted(_ text: String) -> String { "'" + text.replacing("'", with: #"'\''"#) + "'" }

@@ -1,0 +1,37 @@
+internal import TextFormats
+
+/// A member of etcd, as one replica sees it.
+package struct LogServer: Sendable, Decodable {
+    /// The size of the member's database.
+    package struct Space: Sendable, Decodable {
+        var sizeBytes: UInt64
+        /// The size without the pages that a defragmentation would release.
+        var usedBytes: UInt64
+        var quotaBytes: UInt64
+
+        package init(sizeBytes: UInt64, usedBytes: UInt64, quotaBytes: UInt64) {
+            (self.sizeBytes, self.usedBytes, self.quotaBytes) = (sizeBytes, usedBytes, quotaBytes)
+        }
+
+        /// The fraction of the quota that the database takes; etcd rejects all writes at 1.
+        var quotaUse: Double { Double(sizeBytes) / Double(max(1, quotaBytes)) }
+    }
+
+    var endpoint: String
+    /// For how long the member has been failing while the rest of etcd works; 0 if it is not.
+    var failingMs: Int64
+    var failure: String?
+    /// Nil if the member's metrics cannot be read, as through a gRPC proxy.
+    var space: Space?
+
+    package init(endpoint: String, failingMs: Int64, failure: String?, space: Space?) {
+        (self.endpoint, self.failingMs, self.failure, self.space) = (endpoint, failingMs, failure, space)
+    }
+
+    var members: JSONFields {
+        let space = space.map {
+            ["sizeBytes": $0.sizeBytes, "usedBytes": $0.usedBytes, "quotaBytes": $0.quotaBytes] as JSONFields
+        }
+        return ["endpoint": endpoint, "failingMs": failingMs, "failure": failure, "space": space]
+    }
+}
