@@ -109,8 +109,16 @@ groups:
           summary: "{{ $labels.instance }} rejects all appends: {{ $labels.kind }}."
           page: Runbook.md#a-node-reports-a-problem
 
+      - alert: HoldfastDiskStalled
+        expr: holdfast_problems{kind="diskStalled"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The status of {{ $labels.instance }} names a disk that hangs or is slow."
+          page: Runbook.md#the-disk-hangs-or-is-slow
+
       - alert: HoldfastNeedsOperator
-        expr: max by (job, kind) (holdfast_problems{kind=~"starting|noDeployment|awaitsPrimary|needsSnapshot|noAddress|database|exposed"}) > 0
+        expr: max by (job, kind) (holdfast_problems{kind=~"starting|noDeployment|awaitsPrimary|needsSnapshot|replicaUnreachable|noAddress|database|exposed"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -135,6 +143,30 @@ groups:
           summary: "Replica {{ $labels.instance }} cannot write to etcd."
           page: Runbook.md#etcd-is-unreachable
 
+      - alert: HoldfastEtcdMemberDown
+        expr: max by (job) (holdfast_problems{kind="etcdMember"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member of etcd does not serve the replicas of {{ $labels.job }}."
+          page: Runbook.md#etcd-is-unreachable
+
+      - alert: HoldfastEtcdNearlyFull
+        expr: max by (job, endpoint) (holdfast_etcd_quota_ratio) >= 0.7
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The etcd member {{ $labels.endpoint }} is at {{ $value | humanizePercentage }} of its quota. At the quota, all changes fail."
+          page: Runbook.md#etcd-is-full
+
+      - alert: HoldfastClockWrong
+        expr: max by (job, member) (abs(holdfast_replica_clock_error_seconds)) >= 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of replica {{ $labels.member }} differs from the others by {{ $value | humanizeDuration }}."
+          page: Runbook.md#a-clock-is-wrong
+
       - alert: HoldfastNoLeader
         expr: max by (job) (holdfast_leader) == 0
         for: 1m
@@ -148,7 +180,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Replica {{ $labels.member }} has not reported for over a minute. It is down, stalled or cut off from etcd."
+          summary: "Replica {{ $labels.member }} has not reported for over a minute. It is down, frozen or cut off from etcd."
           page: Runbook.md#a-replica-is-down
 
       - alert: HoldfastLogNotTrimmed

@@ -73,3 +73,23 @@ tests:
       - expr: max by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 3m
         exp_samples: [{"labels": "{alertname=\"HoldfastRowsDiffer\"}", "value": 1}]
+  - name: a disk hangs, a clock falls behind, a member of etcd is lost, and then another one fills up
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="diskStalled"}', values: '1x2 0x17'}
+      - {series: 'holdfast_replica_clock_error_seconds{job="holdfast",instance="r1",member="r2"}', values: '0.9x2 -60x3 -0.9x13'}
+      - {series: 'holdfast_problems{job="holdfast",instance="r1",kind="etcdMember"}', values: '0x6 1x6 0x6'}
+      - {series: 'holdfast_etcd_quota_ratio{job="holdfast",instance="r1",endpoint="e1:2379"}', values: '0.6x14 0.75x5'}
+    promql_expr_test:
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{"labels": "{alertname=\"HoldfastDiskStalled\"}", "value": 1}]
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{"labels": "{alertname=\"HoldfastClockWrong\"}", "value": 1}]
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples: [{"labels": "{alertname=\"HoldfastEtcdMemberDown\"}", "value": 1}]
+      - expr: max by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples: [{"labels": "{alertname=\"HoldfastEtcdNearlyFull\"}", "value": 1}]
