@@ -13,15 +13,13 @@ from entries import Arrival, Queue, Write
 from history import Outcome
 from inventory import UNCHANGING, routes, subcommands
 from oracle import Oracle, Requeue
-from sandbox import UNSHARE
 
 OLD, NEW = Write(1, "a", "put", 8), Write(2, "a", "put", 8)
 
 
 class HistoryTest(ProgramTest):
     def play(self, setup: str, seeds: list[int]) -> None:
-        if subprocess.run([*UNSHARE, "true"], check=False).returncode != 0:
-            self.skipTest("A history needs user, mount, network and PID namespaces.")
+        self.require_namespaces()
         for seed in seeds:
             with self.subTest(seed=seed):
                 command = [f"{ROOT}/Tests/Histories/run", f"--setup={setup}", f"--seed={seed}", "--shrink=0"]

@@ -7,11 +7,10 @@ import os
 import pathlib
 import shutil
 import signal
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 
-from harness import Node, start_etcd
+from harness import Node, mount_disk, start_etcd
 from history import Outcome, Stuck
 from receiver import Receiver
 
@@ -33,10 +32,6 @@ def holds_within(seconds: float, condition: Callable[[], object]) -> bool:
 def wait_for(violation: str, condition: Callable[[], object], detail: Callable[[], object] = str) -> None:
     if not holds_within(60, condition):
         raise Stuck(violation, detail())
-
-
-def mount_disk(path: str, mebibytes: int) -> None:
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "none", path], check=True)
 
 
 class Deployment:

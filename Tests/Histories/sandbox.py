@@ -14,12 +14,10 @@ import subprocess
 import sys
 import tempfile
 
-from deployment import mount_disk
-from harness import PROGRAMS, ROOT
+from harness import PROGRAMS, ROOT, UNSHARE, mount_disk
 from history import History, Outcome
 from player import play
 
-UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1
 
 
