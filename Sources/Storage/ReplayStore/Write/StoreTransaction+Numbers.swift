@@ -44,7 +44,9 @@ extension StoreTransaction {
             guard last.incarnation < .max else { throw .noNumbers(oldest.region, origin) }
             last = SeenRanges.Number(incarnation: last.incarnation + 1, sequence: 0)
         }
-        let start = oldest.numbersFrom ?? Self.start(after: last.sequence, at: now)
+        // The store cannot tell whether it was rolled back to a snapshot or a copy while it was closed, in which case
+        // receivers have seen the next numbers already. So each opening starts at a number that is derived from the time.
+        let start = oldest.numbersFrom ?? WriteIdentity.firstSequence(at: now)
         oldest.numbersFrom = start
         let first = WriteIdentity(
             origin: origin,
@@ -62,17 +64,6 @@ extension StoreTransaction {
             highest = max(highest, last.sequence)
         }
         return highest
-    }
-
-    /// The lowest sequence that a store assigns after it has been opened.
-    ///
-    /// A disk can be rolled back to an older snapshot, and a copied directory has the same UUID. Either would reassign
-    /// sequences that receivers have already seen. Numbering therefore jumps ahead to a value derived from the current
-    /// time, unless the last sequence is within ten minutes of that value, because each jump costs a row in the table
-    /// `seen`.
-    private static func start(after last: UInt64, at now: Timestamp) -> UInt64 {
-        let present = WriteIdentity.firstSequence(at: now)
-        return last < present && present - last > 600_000 * WriteIdentity.sequencesPerMillisecond ? present : 0
     }
 }
 
