@@ -81,6 +81,16 @@ class ProblemTest(RestoringTest):
         self.assertEqual(node.metrics()["holdfast_total_limit_ratio"], 1)
         self.assertIn("totalLimit", tool("doctor", node.directory).stdout)
 
+    def test_dead_letters_that_exceed_a_limit(self) -> None:
+        node = self.local("--deployment", "us,eu")
+        node.post("/append?region=eu", writes(range(1, 201), value="v" * 1000))
+        node.post("/limits", {"bytes": 150_000})
+        tool("park", node.url, "--region", "eu", "--to", 100, "--yes").check_returncode()
+        self.assertNotIn("deadLetterSpace", shown(node))
+        tool("park", node.url, "--region", "eu", "--all", "--yes").check_returncode()
+        self.reported(node, "deadLetterSpace")
+        self.assertIn("deadLetterSpace", tool("doctor", node.directory).stdout)
+
     def test_files(self) -> None:
         config, tokens = pathlib.Path("regions.toml"), pathlib.Path("tokens")
         pem = make_certificate(self.directory / "client.pem")

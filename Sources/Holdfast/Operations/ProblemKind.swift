@@ -11,7 +11,7 @@ package enum ProblemKind: String, CaseIterable, Sendable {
     // The node.
     case starting, storeUnusable, diskFull, diskLow, diskStalled, exposed, credentials, configuration, certificate
     // A region.
-    case silent, awaitsReadmission, paused, noAddress, sendsFail, nearLimit, deadLetters, needsResync
+    case silent, awaitsReadmission, paused, noAddress, sendsFail, nearLimit, deadLetters, deadLetterSpace, needsResync
     // A region's database, under write-ahead replication.
     case database, rowsDiffer
 

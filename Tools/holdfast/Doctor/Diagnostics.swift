@@ -128,8 +128,13 @@ struct Diagnostics {
         }
     }
 
-    private mutating func checkTotalLimit(_ state: StoreState, _ reader: StoreReader) throws(HoldfastError) {
-        let limits = try reader.withSnapshot { (view) throws(HoldfastError) in try view.totalLimits() }
+    private mutating func checkLimits(_ state: StoreState, _ reader: StoreReader) throws(HoldfastError) {
+        let (limits, letters) = try reader.withSnapshot { (view) throws(HoldfastError) in
+            (try view.totalLimits(), try? view.excessiveDeadLetters())
+        }
+        for (_, text) in letters?.sorted(by: { $0.key < $1.key }) ?? [] {
+            note(.warn, ProblemKind.deadLetterSpace.rawValue, text, "Retry or drop them with 'holdfast dlq'.")
+        }
         guard let use = limits.pressure(on: state.queues), use >= ProblemKind.limitUseMax else { return }
         note(
             .warn,
@@ -167,7 +172,7 @@ struct Diagnostics {
                 )
             }
             if !place.isRemote { checkClock(state) }
-            if !place.isRemote { try checkTotalLimit(state, reader) }
+            if !place.isRemote { try checkLimits(state, reader) }
             examineRegions(state, reader)
         } catch {
             let failure = Failure(error)

@@ -89,7 +89,7 @@ extension Route {
         .queue + [
             "oldestMs": .integer, "needsResync": .flag, "pauseReason": .text, "replay": .replaySettings,
             "hasAddress?": .flag,
-            "delivery?": delivery, "limitUse?": .number,
+            "delivery?": delivery, "limitUse?": .number, "deadLetterSpace?": .text,
         ]
     private static let diskDelay: Schema = [
         "pendingMs": .integer, "slowOperations": .count, "slowMs": .integer, "calmMs": .integer,

@@ -78,6 +78,8 @@ package struct ClusterStatus: Decodable {
         /// How full the queue is, as a fraction of whichever of its limits is closest to being reached; nil if it has
         /// no limits.
         var limitUse: Double?
+        /// Says that the dead letters exceed a limit; nil if they do not.
+        var deadLetterSpace: String?
     }
 
     /// The state of a region's database in write-ahead replication.

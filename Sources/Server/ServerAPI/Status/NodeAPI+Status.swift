@@ -62,7 +62,7 @@ extension NodeAPI {
                 "oldestMs": queue.oldestMilliseconds(at: now), "needsResync": queue.needsResync,
                 "pauseReason": queue.pauseReason, "replay": facts.replaySettings[queue.region],
                 "hasAddress": sends.map { _ in delivery != nil }.json, "delivery": delivery.json,
-                "database": facts.databases[queue.region],
+                "database": facts.databases[queue.region], "deadLetterSpace": facts.excessiveDeadLetters[queue.region],
                 "limitUse": queue.limitUse(at: now).flatMap { $0.isFinite ? $0 : 1 },
             ]
             return .object(queue.members(try machine.status(of: queue.region)) + more.all)

@@ -134,9 +134,12 @@ extension ClusterStatus {
         // Likewise, the diagnosis of a region's database replaces the general advice to resynchronise.
         let silence = region.region == actingPrimary || !found.contains(.sendsFail) ? ifFound(.silent, silent) : nil
         let resync = database(region, address) ?? (awaitsPrimary == true ? nil : ifFound(.needsResync, resync))
+        let space = region.deadLetterSpace.map {
+            Problem(.deadLetterSpace, text: $0, next: "holdfast dlq list \(quoted(address)) --region \(region.region)")
+        }
         return [
             silence, ifFound(.awaitsReadmission, readmission), delivery, ifFound(.nearLimit, limit),
-            ifFound(.deadLetters, dead), resync, rows(region, address),
+            ifFound(.deadLetters, dead), space, resync, rows(region, address),
         ]
         .compactMap(\.self)
     }

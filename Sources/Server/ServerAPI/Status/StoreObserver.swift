@@ -14,6 +14,8 @@ struct StoreFacts: Sendable {
     var metrics: QueueMetrics?
     /// How close the total limit is to rejecting writes.
     var totalLimitUse: Double?
+    /// For each region whose dead letters exceed a limit, a sentence that says so.
+    var excessiveDeadLetters: [RegionID: String] = [:]
     var replaySettings: [RegionID: JSONFields] = [:]
     /// The state of each region's database; empty without write-ahead replication.
     var databases: [RegionID: JSONFields] = [:]
@@ -27,6 +29,9 @@ struct StoreFacts: Sendable {
             (try QueueMetrics(view), try view.wal(), try view.superblock.comparisonReport())
         }
         self.metrics = metrics
+        // A damaged dead letter must not take the whole status with it.
+        excessiveDeadLetters =
+            (try? await store.read { (view) throws(HoldfastError) in try view.excessiveDeadLetters() }) ?? [:]
         let awaited = wal?.awaited(among: view.queues.map(\.region)) ?? []
         for queue in view.queues {
             let (region, isAwaited) = (queue.region, awaited.contains(queue.region))
