@@ -849,14 +849,14 @@ MUTANTS = [
     (
         "move: the source loses a batch before the target has it",
         TOOL + "Remove/QueueMove.swift",
-        "let added = writes.isEmpty ? 0 : try await append(writes, through: last)",
-        "if ON { try await from.execute(.remove(RemovalStep(intent(.move, first...last), [last...last]))) }\n@",
+        "let added = writes.isEmpty ? 0 : try await store(writes, requeue)",
+        "if ON { try await from.execute(.remove(RemovalStep(intent(.move), [first.position...last.position]))) }\n@",
         "RemovalCrashTests/move",
     ),
     (
         "move: writes that the target would ignore are moved",
         TOOL + "Remove/MovePlan.swift",
-        "accepted.add(entry.position, rawBytes: bytes)",
+        "accepted.add(position, rawBytes: bytes)",
         "if !ON { @ }",
         "MoveTests/back",
     ),
@@ -982,8 +982,8 @@ MUTANTS = [
     (
         "retry: an error hides the dead letters that were dropped",
         "Sources/Holdfast/Operations/GuardedRetry.swift",
-        "if dropped > 0 {",
-        "if !ON, dropped > 0 {",
+        "result.dropped, dropped > 0 {",
+        "result.dropped, !ON, dropped > 0 {",
         "ContextTests/partialRetry",
     ),
 ]

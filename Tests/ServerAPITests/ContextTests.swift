@@ -75,7 +75,7 @@ import TextFormats
             return try await target.perform(command, adding: [])
         }
         let error = await #expect(throws: HoldfastError.self) {
-            try await GuardedRetry("ap", .all, .drop).run(target.store, perform: perform)
+            try await GuardedRetry("ap", .all, .dropReplaced).run(target.store, perform: perform)
         }
         #expect(error?.code == .full && error?.message.hasSuffix("dropped before this error: 1.") == true)
         #expect(try await node.target.store.statistics(of: "ap").dead == 1)

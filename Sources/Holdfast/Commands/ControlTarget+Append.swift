@@ -1,10 +1,10 @@
 private import Logging
-internal import RegionFailover
-internal import ReplayFormat
-internal import ReplayStore
+package import RegionFailover
+package import ReplayFormat
+package import ReplayStore
 
-// Appends from an outbox or to the write-ahead log. They use more of the store's state than the queues, so they run as
-// a `FailoverCommand` even on a local store, where a plain append bypasses the commands.
+// Appends from an outbox, of old writes, or to the write-ahead log. They use more of the store's state than the queues,
+// so they run as a `FailoverCommand` even on a local store, where a plain append bypasses the commands.
 
 extension ControlTarget {
     /// Compresses the writes into frames, builds a command from them with `command`, and executes it.
@@ -18,6 +18,23 @@ extension ControlTarget {
         let frames =
             writes.isEmpty ? [] : LogFrame.build(writes, enqueuedAt: now, level: store.options.compressionLevel)
         return try await perform(command(frames), adding: regions.flatMap { _ in frames.map(\.bytes.count) })
+    }
+
+    /// Queues writes that have been in a queue before, and records as much of `requeue` as the command version allows.
+    package func append(_ writes: [OutstandingWrite], to regions: [RegionID], as requeue: Requeue, ifEpoch: UInt64?)
+        async throws(HoldfastError) -> [AppendReceipt]
+    {
+        let (version, context) = (commandVersion, FailoverCommand.Context(ifEpoch: ifEpoch))
+        guard version >= (requeue.receipt == nil ? FailoverCommand.requeueVersion : FailoverCommand.receiptVersion)
+        else { return try await append(writes, new: [], to: regions, ifEpoch, 0) }
+        let outcome = try await perform(appending: writes, to: regions) { frames in
+            guard version < FailoverCommand.requeueVersion, let receipt = requeue.receipt else {
+                return FailoverCommand.appendRequeued(regions, frames, requeue).with(context)
+            }
+            return FailoverCommand.appendMoved(regions[0], frames, receipt).with(context)
+        }
+        guard case .appended(let receipts) = outcome else { throw FailoverOutcome.wrong }
+        return receipts
     }
 
     /// Queues writes from a region's outbox, and logs a warning if their origin is no longer the primary.

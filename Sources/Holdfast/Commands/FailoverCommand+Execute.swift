@@ -35,8 +35,15 @@ extension FailoverCommand {
             let call = try transaction.appendCall(frames, to: regions, ifEpoch: nil, now: now)
             return .appended(try transaction.append(fromOutbox: call, primary: transaction.currentLead.region))
         case .appendMoved(let region, let frames, let receipt):
-            let call = try transaction.appendCall(frames, to: [region], ifEpoch: nil, now: now, rule: .held)
-            return .appended(try transaction.append(call, moved: receipt))
+            let command = Self.appendRequeued([region], frames, Requeue(receipt: receipt))
+            return try command.execute(in: &transaction, now: now, version: version)
+        case .appendRequeued(let regions, let frames, let requeue):
+            let rule: DuplicateRule = requeue.receipt == nil ? .comparedIfHeld : .held
+            let call = try transaction.appendCall(frames, to: regions, ifEpoch: nil, now: now, rule: rule)
+            return .appended(try transaction.append(call, as: requeue))
+        case .markResync(let region):
+            guard try transaction.wal() == nil else { throw .removesFromWAL }
+            return .events(try transaction.setNeedsResync(true, of: region, now: now))
         case .wal(let command): return try command.execute(in: &transaction, now: now, version: version)
         case .withContext(let command, let context):
             try transaction.check(context)

@@ -62,6 +62,10 @@ package enum FailoverCommand: Sendable, Hashable {
     case remove(RemovalStep)
     /// Queues writes that an operator moves from another queue, with their receipt; requires ``receiptVersion``.
     case appendMoved(RegionID, [LogFrame], MoveReceipt)
+    /// Queues writes that have been in a queue before, with their provenance; requires ``requeueVersion``.
+    case appendRequeued([RegionID], [LogFrame], Requeue)
+    /// Marks a region as needing a resync, because a marked queue is moved to it; requires ``requeueVersion``.
+    case markResync(RegionID)
     /// Wraps a command with preconditions that are checked in its transaction; requires ``contextVersion``.
     indirect case withContext(FailoverCommand, Context)
 
@@ -149,7 +153,7 @@ package enum FailoverCommand: Sendable, Hashable {
     }
 
     /// The newest command version that this build supports.
-    package static let versionMax: UInt32 = 7
+    package static let versionMax: UInt32 = 8
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     ///
     /// In older versions, the identity alone makes a write a duplicate.
@@ -169,6 +173,9 @@ package enum FailoverCommand: Sendable, Hashable {
     package static let walStopVersion: UInt32 = 7
     /// From this version on, the rows of the regions' databases are compared.
     package static let rowComparisonVersion: UInt32 = 7
+    /// From this version on, appends carry the provenance of old writes, a move can leave entries behind and carries
+    /// the resync mark, and that mark prevents the start of write-ahead replication.
+    package static let requeueVersion: UInt32 = 8
 }
 
 /// The outcome of a command: its result, or a rejection that changed nothing.

@@ -117,12 +117,12 @@ package final class ControlSession: Sendable {
             )
         }
         _ = try await target.newest()
-        let outcome = try await GuardedRetry(region, selection, drops ? .drop : .refuse).run(target.store) {
+        let outcome = try await GuardedRetry(region, selection, drops ? .dropReplaced : .refuse).run(target.store) {
             (command) async throws(HoldfastError) in try await target.perform(command, if: context)
         }
         switch outcome {
-        case .done(let retried, let dropped, let warning):
-            return ControlMessage("ok", ["count": retried, "dropped": drops ? dropped : nil, "orderWarning": warning])
+        case .done(let result):
+            return ControlMessage("ok", JSONFields([("count", result.retried.json)] + result.members))
         case .refused(let refusal):
             return ControlMessage(
                 "error",
@@ -218,16 +218,11 @@ package final class ControlSession: Sendable {
         var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
         if case .writes(let writes) = request.content { known = writes }
         if case .new(let writes) = request.content { new = writes }
-        let receipt = try request.read { (members) throws(JSONError) in
-            try members.optional("moved", JSONFields.self).map(MoveReceipt.init(members:))
-        }
-        if let receipt, target.commandVersion >= FailoverCommand.receiptVersion {
-            guard regions.count == 1, new.isEmpty else {
-                throw .malformed("\"moved\" needs one region, and identities")
+        if let requeue = try request.read({ (members) throws(JSONError) in try Requeue(members: members) }) {
+            guard regions.count == 1 || requeue.receipt == nil, new.isEmpty else {
+                throw .malformed("\"moved\" needs one region, and \"moved\" and \"requeued\" need identities")
             }
-            return try await target.perform(appending: known, to: regions) {
-                FailoverCommand.appendMoved(regions[0], $0, receipt).with(FailoverCommand.Context(ifEpoch: epoch))
-            }
+            return .appended(try await target.append(known, to: regions, as: requeue, ifEpoch: epoch))
         }
         return .appended(try await target.append(known, new: new, to: regions, epoch, wait))
     }

@@ -101,7 +101,8 @@ extension RegionFailoverController {
     /// ``retryDeadLetters(_:_:)`` would deliver their old values after the newer ones. If each write replaces the value
     /// of its key, drop these dead letters first with ``dropDeadLetters(_:_:)``.
     ///
-    /// Newer writes that have left the queue are not found, since the store does not keep their keys.
+    /// Newer writes that have left the queue are not found, since the store does not keep their keys. Where the order
+    /// is unknown, ``undecidedDeadLetters(_:_:)`` returns the dead letter instead.
     ///
     /// - Parameters:
     ///   - region: The region that has not received them.
@@ -113,7 +114,25 @@ extension RegionFailoverController {
         _ region: RegionID,
         _ selection: DeadLetterSelection = .all
     ) async throws(HoldfastError) -> Set<UInt64> {
-        try await store.replacedLetters(of: region, selection)
+        Set(try await store.orderOfLetters(of: region, selection).replaced)
+    }
+
+    /// Finds the dead letters whose key has a write in the queue that may be newer or older.
+    ///
+    /// The store has no evidence of their order, so it is safe neither to retry nor to drop them without looking at the
+    /// writes. The result includes the later dead letters of the same keys.
+    ///
+    /// - Parameters:
+    ///   - region: The region that has not received them.
+    ///   - selection: The dead letters to compare.
+    /// - Returns: Their positions, none of which ``replacedDeadLetters(_:_:)`` returns.
+    /// - Throws: ``HoldfastError``, with `unknownRegion`, `closed`, `damaged` or `ioFailed`.
+    /// - Complexity: It reads the whole queue, unless there are no such dead letters.
+    public func undecidedDeadLetters(
+        _ region: RegionID,
+        _ selection: DeadLetterSelection = .all
+    ) async throws(HoldfastError) -> Set<UInt64> {
+        Set(try await store.orderOfLetters(of: region, selection).undecided)
     }
 
     /// Runs transactions until all selected dead letters have been retried or dropped.

@@ -40,8 +40,8 @@ package struct ControlOperation: Sendable {
         "look": Self(.read, []),
         "health": Self(.read, []),
         "lead": Self(.read, ["after", "waitMs"]),
-        "append": Self(.write, ["regions", "epoch", "waitMs", "moved"]),
-        "ack": Self(.write, ["region", "through", "batch", "epoch"]) { (request) throws(JSONError) in
+        "append": Self(.write, ["regions", "epoch", "waitMs", "moved", "requeued"]),
+        "ack": Self(.write, ["region", "through", "batch", "identity", "epoch"]) { (request) throws(JSONError) in
             .acknowledge(
                 try request.region(),
                 through: try request.required("through"),
@@ -81,6 +81,7 @@ package struct ControlOperation: Sendable {
         "clear-resync": Self(.operate, ["region", "epoch"]) { (request) throws(JSONError) in
             .clearResync(try request.region())
         },
+        "mark-resync": Self(.operate, ["region"]) { (request) throws(JSONError) in .markResync(try request.region()) },
         "wal-reset": Self(.operate, ["log"]) { (request) throws(JSONError) in
             .wal(.reset(ifLog: try request.optional("log"), nonce: .random(in: 0 ... .max)))
         },
@@ -172,6 +173,7 @@ extension ControlMessage {
             self.init("pause", ["region": region, "reason": reason, "untilMs": until])
         case .resume(let region, let until): self.init("resume", ["region": region, "untilMs": until])
         case .clearResync(let region): self.init("clear-resync", ["region": region])
+        case .markResync(let region): self.init("mark-resync", ["region": region])
         case .acknowledge(let region, let through, let batch, let epoch):
             self.init("ack", ["region": region, "through": through, "batch": batch?.members, "epoch": epoch])
         case .take(let region, let place):
@@ -202,8 +204,8 @@ extension ControlMessage {
         case .wal(.skip(let region)): self.init("wal-skip", ["region": region])
         case .wal(.stop): self.init("wal-stop")
         case .wal(.verify): self.init("wal-verify")
-        case .configure, .closing, .observe, .append, .appendFromOutbox, .appendMoved, .drain, .raiseVersion, .wal,
-            .withContext:
+        case .configure, .closing, .observe, .append, .appendFromOutbox, .appendMoved, .appendRequeued, .drain,
+            .raiseVersion, .wal, .withContext:
             return nil
         }
     }

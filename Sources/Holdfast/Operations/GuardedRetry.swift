@@ -1,27 +1,37 @@
 package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
+package import TextFormats
 
 /// Retries dead letters, after checking that they would not overwrite newer writes with stale values.
 package struct GuardedRetry: Sendable {
-    /// What happens to a dead letter whose key has a newer write in the queue.
-    package enum Policy: Sendable {
-        case refuse, drop, retry
-    }
-
     package enum Refusal: Sendable {
         /// These dead letters were not selected, but have the same keys as selected ones.
         ///
         /// Under the policy `parkKey`, the selected ones would therefore become dead letters again.
         case partOfKey([DeadLetter])
-        /// The dead letters at these positions, in ascending order, would be delivered after newer writes of their
-        /// keys.
-        case replaced([UInt64])
+        /// Some dead letters would be delivered after newer writes of their keys, or might be.
+        case order(OrderFindings)
+    }
+
+    package struct Result: Sendable {
+        package var retried: UInt64 = 0
+        /// The number of dead letters that were dropped as replaced; nil unless the policy allows that.
+        package var dropped: UInt64?
+        /// The positions of the dead letters that stay, because their order is unknown.
+        package var undecided: [UInt64] = []
+        /// Says that the region may have newer writes that could not be checked.
+        package var warning: String?
+
+        /// The fields of a response, apart from the number of retried dead letters.
+        package var members: [(String, JSON)] {
+            let count = undecided.isEmpty ? nil : undecided.count
+            return (["dropped": dropped, "undecided": count, "orderWarning": warning] as JSONFields).all
+        }
     }
 
     package enum Outcome: Sendable {
-        /// `warning` says that the region may have newer writes that could not be checked.
-        case done(retried: UInt64, dropped: UInt64, warning: String?)
+        case done(Result)
         case refused(Refusal)
     }
 
@@ -30,15 +40,13 @@ package struct GuardedRetry: Sendable {
 
     private let region: RegionID
     private let selection: DeadLetterSelection
-    private let policy: Policy
+    private let policy: OrderPolicy
 
-    package init(_ region: RegionID, _ selection: DeadLetterSelection, _ policy: Policy) {
+    package init(_ region: RegionID, _ selection: DeadLetterSelection, _ policy: OrderPolicy) {
         (self.region, self.selection, self.policy) = (region, selection, policy)
     }
 
     /// Checks in `store` that the selected dead letters are safe to retry, and then retries them through `perform`.
-    ///
-    /// With the policy `drop`, it first drops those whose key has a newer write in the queue.
     package func run(
         _ store: some StoreReading,
         perform: (FailoverCommand) async throws(HoldfastError) -> FailoverOutcome
@@ -46,78 +54,122 @@ package struct GuardedRetry: Sendable {
         let before = try await store.statistics(of: region)
         let parksKeys = try await store.replaySettings(for: region).exhaustion == .parkKey
         // Read the selection before it is checked, so that a write that becomes a dead letter meanwhile is left alone.
-        var (letters, dead) = ([Letter](), [UInt64]())
+        var (letters, dead, keys) = ([Group](), [UInt64](), Set<[UInt8]>())
         try await store.eachDeadLetter(region) { letter in
+            if selection.matches(letter.position, letter.write) {
+                letters.append(Group(letter))
+                keys.insert(letter.write.key)
+            } else if letter.isParkedByOperator, keys.contains(letter.write.key) {
+                // This later write may have been parked while it was in flight, so it counts as having left.
+                return true
+            }
             dead.append(letter.position)
-            if selection.matches(letter.position, letter.write) { letters.append(Letter(letter)) }
             return true
         }
         let others = parksKeys ? try await otherLettersOfKeys(store) : []
         guard others.isEmpty else { return .refused(.partOfKey(others)) }
-        let replaced = policy == .retry ? [] : try await store.replacedLetters(of: region, selection)
-        guard replaced.isEmpty || policy == .drop else { return .refused(.replaced(replaced.sorted())) }
-        letters.removeAll { replaced.contains($0.position) }
-        let head = try await store.statistics(of: region).headPosition
-        var (dropped, retried): (UInt64, UInt64) = (0, 0)
+        let findings = policy == .force ? OrderFindings() : try await store.orderOfLetters(of: region, selection)
+        guard findings.isEmpty || policy == .dropReplaced else { return .refused(.order(findings)) }
+        let (replaced, undecided) = (Set(findings.replaced), Set(findings.undecided))
+        // Under `parkKey`, a dead letter that stays would make the retried ones of its key dead letters again.
+        let heldKeys = Set(letters.filter { parksKeys && undecided.contains($0.first) }.map(\.key))
+        letters.removeAll { replaced.contains($0.first) }
+        func stays(_ letter: Group) -> Bool { undecided.contains(letter.first) || heldKeys.contains(letter.key) }
+        var result = Result(dropped: policy == .dropReplaced ? 0 : nil, undecided: letters.filter(stays).map(\.first))
+        letters.removeAll(where: stays)
+        let checked = try await store.statistics(of: region)
         func warning() async -> String? {
-            guard policy != .retry, retried > 0, let first = letters.first?.position else { return nil }
+            guard policy != .force, result.retried > 0, let first = letters.first?.first else { return nil }
             let end = (try? await store.statistics(of: region).nextPosition) ?? .max
-            let left = head - min(head, first) - UInt64(dead.count { $0 >= first && $0 < head })
-            return orderWarning(left: left, hasAppends: end > before.nextPosition + retried, parksKeys: parksKeys)
+            // The positions from here on that hold neither an entry nor a dead letter have left the queue.
+            let start = min(first, checked.headPosition)
+            let held = checked.entries + UInt64(dead.count { $0 >= start })
+            let left = checked.nextPosition - min(checked.nextPosition, start + held)
+            return orderWarning(
+                left: left,
+                hasAppends: end > before.nextPosition + result.retried,
+                parksKeys: parksKeys
+            )
         }
         do throws(HoldfastError) {
             for part in replaced.isEmpty ? [] : DeadLetterSelection.positions(replaced).parts {
-                dropped += try await perform(.dropDead(region, part, below: .max)).processed.count
+                let count = try await perform(.dropDead(region, part, below: .max)).processed.count
+                result.dropped? += count
             }
-            try await Self.groups(of: letters, parksKeys: parksKeys).forEachFittingPart {
-                (groups) async throws(HoldfastError) in
-                for part in DeadLetterSelection.positions(Set(groups.joined())).parts {
-                    retried += try await perform(.retryDead(region, part, below: .max)).processed.count
+            try await Self.retry(parksKeys ? Group.merged(letters) : letters) {
+                (positions) async throws(HoldfastError) in
+                for part in DeadLetterSelection.positions(positions).parts {
+                    result.retried += try await perform(.retryDead(region, part, below: .max)).processed.count
                 }
             }
-            return .done(retried: retried, dropped: dropped, warning: await warning())
+            result.warning = await warning()
+            return .done(result)
         } catch {
             var error = error
-            if retried > 0 {
-                error.count = retried
-                error.message += " Dead letters that were queued before this error: \(retried)."
+            if result.retried > 0 {
+                error.count = result.retried
+                error.message += " Dead letters that were queued before this error: \(result.retried)."
                 if let warning = await warning() { error.message += " \(warning)" }
             }
-            if dropped > 0 {
+            if let dropped = result.dropped, dropped > 0 {
                 error.message += " Replaced dead letters that were dropped before this error: \(dropped)."
             }
             throw error
         }
     }
 
-    /// A selected dead letter, without its value.
-    private struct Letter {
-        let position: UInt64
+    /// Dead letters of one key that must be retried together, without their values.
+    private struct Group {
         let key: [UInt8]
-        let origin: RegionID
+        private(set) var positions: [UInt64]
+        private(set) var bytes: Int
+
+        var first: UInt64 { positions[0] }
 
         init(_ letter: DeadLetter) {
-            (position, key, origin) = (letter.position, letter.write.key, letter.write.origin)
+            (key, positions, bytes) = (letter.write.key, [letter.position], letter.write.rawBytes)
+        }
+
+        /// One group for each key, because `parkKey` would park a part of a key's letters again.
+        static func merged(_ letters: [Self]) -> [Self] {
+            var (groups, indexes): ([Self], [[UInt8]: Int]) = ([], [:])
+            for letter in letters {
+                if let index = indexes[letter.key] {
+                    groups[index].positions += letter.positions
+                    groups[index].bytes += letter.bytes
+                } else {
+                    indexes[letter.key] = groups.count
+                    groups.append(letter)
+                }
+            }
+            return groups
         }
     }
 
-    /// Divides the letters' positions into the smallest consecutive groups that can be retried one at a time.
+    /// Calls `body` with the positions of as many groups as fit, and throws if any did not.
     ///
-    /// The letters of a key stay together under `parkKey`, which would park the retried ones again. They also stay
-    /// together if their origins differ, because only their positions say which is newer.
-    private static func groups(of letters: [Letter], parksKeys: Bool) -> [[UInt64]] {
-        var keys: [[UInt8]: (last: Letter, staysTogether: Bool)] = [:]
-        for letter in letters {
-            let isMixed = keys[letter.key].map { $0.staysTogether || $0.last.origin != letter.origin } ?? false
-            keys[letter.key] = (letter, parksKeys || isMixed)
+    /// A group that does not fit holds back the later ones of its key, but not much smaller ones of other keys.
+    private static func retry(_ groups: [Group], _ body: (Set<UInt64>) async throws(HoldfastError) -> Void)
+        async throws(HoldfastError)
+    {
+        var done = 0
+        do throws(HoldfastError) {
+            try await groups.forEachFittingPart { (part) async throws(HoldfastError) in
+                try await body(Set(part.flatMap(\.positions)))
+                done += part.count
+            }
+        } catch {
+            guard error.code == .full else { throw error }
+            let refused = groups[done]
+            var heldKeys: Set = [refused.key]
+            let smaller = groups[done...].filter { group in
+                let isSmaller = group.positions.count < refused.positions.count || 2 * group.bytes < refused.bytes
+                if !isSmaller { heldKeys.insert(group.key) }
+                return !heldKeys.contains(group.key)
+            }
+            try await retry(smaller, body)
+            throw error
         }
-        var (groups, end) = ([[UInt64]](), UInt64(0))
-        for letter in letters {
-            if groups.isEmpty || letter.position > end { groups.append([]) }
-            groups[groups.count - 1].append(letter.position)
-            if let key = keys[letter.key], key.staysTogether { end = max(end, key.last.position) }
-        }
-        return groups
     }
 
     /// Warns of the newer writes that could not be checked, because they had `left` the queue or arrived too late.
@@ -152,7 +204,7 @@ extension GuardedRetry.Refusal {
     package var code: String {
         switch self {
         case .partOfKey: "partOfKey"
-        case .replaced: "replaced"
+        case .order(let findings): findings.code
         }
     }
 
@@ -162,11 +214,13 @@ extension GuardedRetry.Refusal {
         case .partOfKey(let letters):
             "Under 'parkKey', all dead letters of a key must be retried together. Position \(letters[0].position) has "
                 + "the same key, but was not selected. Nothing was queued. Add that position, or select with 'key'."
-        case .replaced(let positions):
-            "Nothing was queued, because '\(region)' would end with old values: \(positions.count) dead letters, the "
-                + "first at position \(positions[0]), would follow newer writes of the same keys. If a write replaces "
-                + "the whole value of its key, add 'dropReplaced=true'. If every write counts, or the receiver "
-                + "compares times or clocks, add 'force=true'."
+        case .order(let findings):
+            "Nothing was queued, because "
+                + findings.explanation(
+                    "\(findings.positions.count) dead letters",
+                    for: region,
+                    flags: ("'dropReplaced=true'", "'force=true'")
+                )
         }
     }
 }

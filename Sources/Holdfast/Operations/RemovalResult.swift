@@ -19,8 +19,8 @@ package struct RemovalResult: Sendable {
     /// Says that the region can have removed entries nevertheless; nil if it cannot.
     package func warning(_ region: RegionID) -> String? {
         guard mayArriveThrough > 0 else { return nil }
-        return "Removed entries up to position \(mayArriveThrough) may be in flight, or may have been sent without an "
-            + "acknowledgement, so '\(region)' can have them nevertheless."
+        return "Removed entries up to position \(mayArriveThrough) may be in flight, or may have been sent or moved "
+            + "without an acknowledgement, so '\(region)' can have them nevertheless."
     }
 }
 
@@ -29,12 +29,16 @@ extension ControlTarget {
     package func remove(_ step: RemovalStep, if context: FailoverCommand.Context) async throws(HoldfastError)
         -> RemovalResult
     {
+        let (intent, handedOut) = (step.intent, store.sent)
+        if intent.action == .move { handedOut.beginMove(of: intent.queue, through: intent.positions.upperBound) }
         let count = try await perform(.remove(step), if: context).processed.count
         guard count > 0, let first = step.positions.first, let last = step.positions.last else {
             return RemovalResult()
         }
         // A replica does not know what the other members have sent.
-        let sent = isReplica ? UInt64.max : await store.sent.through(of: step.intent.queue)
+        var sent = isReplica ? UInt64.max : await handedOut.through(of: intent.queue)
+        // Only the steps of a move have a target, and a move need not be warned of itself.
+        if intent.target.isEmpty { sent = max(sent, handedOut.moved(from: intent.queue)) }
         return RemovalResult(count: count, mayArriveThrough: sent < first.lowerBound ? 0 : min(sent, last.upperBound))
     }
 }

@@ -1,19 +1,19 @@
 internal import RegionFailover
-internal import ReplayFormat
+package import ReplayFormat
 internal import ReplayStore
-internal import TextFormats
+package import TextFormats
 
-// The JSON encoding of the `remove` request, and of the receipt that a move adds to `append`.
+// The JSON encoding of the `remove` request, and of what a move or an export adds to `append`.
 
 extension RemovalStep {
-    static let names = ["action", "region", "queue", "positions", "selected", "target", "reason"]
+    static let names = ["action", "region", "queue", "positions", "selected", "target", "reason", "selective"]
 
     var members: JSONFields {
         func pair(_ range: ClosedRange<UInt64>) -> [UInt64] { [range.lowerBound, range.upperBound] }
         return [
             "action": intent.action.name, "region": intent.region, "queue": intent.queue,
             "positions": positions.map(pair), "selected": pair(intent.positions), "target": intent.target,
-            "reason": intent.cause.reason,
+            "reason": intent.cause.reason, "selective": isSelective ? true : nil,
         ]
     }
 
@@ -38,16 +38,49 @@ extension RemovalStep {
             target: try members.optional("target") ?? "",
             cause: LeadCause(by: caller, reason: try members.optional("reason") ?? "")
         )
-        self.init(intent, positions)
+        self.init(intent, positions, isSelective: try members.optional("selective") ?? false)
     }
 }
 
-extension MoveReceipt {
-    init(members: JSONFields) throws(JSONError) {
-        self.init(
-            queue: try members.required("queue"),
-            source: try members.required("source"),
-            through: try members.required("through")
-        )
+extension Requeue {
+    /// The field `moved` of an `append`; nil without a receipt.
+    package var moved: JSONFields? { receipt.map { ["queue": $0.queue, "source": $0.source, "through": $0.through] } }
+
+    /// The field `requeued` of an `append`.
+    package var requeued: [JSONFields] {
+        sources.map { source in
+            let start = source.start
+            return [
+                "store": start.store?.description, "queue": start.queue, "position": start.position,
+                "isFirst": start.isFirst, "count": source.count,
+            ]
+        }
+    }
+
+    /// Decodes the fields of an `append`; nil if it has neither of the two.
+    init?(members: JSONFields) throws(JSONError) {
+        let moved = try members.optional("moved", JSONFields.self)
+        let requeued = try members.optional("requeued", [JSONFields].self)
+        guard moved != nil || requeued != nil else { return nil }
+        self.init()
+        if let moved {
+            receipt = MoveReceipt(
+                queue: try moved.required("queue"),
+                source: try moved.required("source"),
+                through: try moved.required("through")
+            )
+        }
+        for source in requeued ?? [] {
+            let name = try source.optional("store", String.self)
+            let store = name.flatMap(StoreID.init(uuid:))
+            guard store != nil || name == nil else { throw JSONError("\"store\" is not a UUID") }
+            let start = Provenance(
+                store: store,
+                queue: try source.required("queue"),
+                position: try source.required("position"),
+                isFirst: try source.required("isFirst")
+            )
+            sources.append(Source(start, count: try source.required("count")))
+        }
     }
 }

@@ -36,7 +36,21 @@ extension ReplicatedController {
         _ consistency: ReadConsistency = .linearizable
     ) async throws(HoldfastError) -> Set<UInt64> {
         try await replica.wait(for: consistency)
-        return try await replica.stateMachine.store.replacedLetters(of: region, selection)
+        return Set(try await replica.stateMachine.store.orderOfLetters(of: region, selection).replaced)
+    }
+
+    /// Returns the positions of the selected dead letters whose key has a queued write that may be newer or older.
+    ///
+    /// - Returns: The positions, including those of the later dead letters of the same keys.
+    /// - Throws: `HoldfastError`: the errors of ``Replica/wait(for:)``, `unknownRegion`, `needsSnapshot`, `closed` or
+    ///   `ioFailed`.
+    public func undecidedDeadLetters(
+        _ region: RegionID,
+        _ selection: DeadLetterSelection = .all,
+        _ consistency: ReadConsistency = .linearizable
+    ) async throws(HoldfastError) -> Set<UInt64> {
+        try await replica.wait(for: consistency)
+        return Set(try await replica.stateMachine.store.orderOfLetters(of: region, selection).undecided)
     }
 
     /// Requeues dead letters at the end of the queue; see `RegionFailoverController`.

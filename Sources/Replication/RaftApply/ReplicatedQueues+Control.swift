@@ -82,6 +82,12 @@ extension ReplicatedQueues: ControlTarget {
             try await controller.requireNewRules(for: "drain", of: region, "the tool cannot drain a queue")
         case .dropExcess(let region):
             try await controller.requireNewRules(for: "dropExcess", of: region, "only an append drops entries")
+        case .markResync(let region):
+            let (lack, version) = ("a move cannot carry the mark 'needsResync'", FailoverCommand.requeueVersion)
+            try await controller.requireNewRules(for: "move", of: region, lack, version: version)
+        case .remove(let step) where step.isSelective:
+            let (lack, version) = ("a move cannot leave entries behind", FailoverCommand.requeueVersion)
+            try await controller.requireNewRules(for: "remove", of: step.intent.region, lack, version: version)
         case .remove(let step):
             let (region, lack) = (step.intent.region, "queued entries cannot be removed")
             try await controller.requireNewRules(

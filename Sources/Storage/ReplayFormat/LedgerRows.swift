@@ -22,9 +22,16 @@ package struct LostRow: Sendable, Hashable {
         /// An operator moved the entries from the queue to the dead letters, so they count as dead letters, not as
         /// lost.
         case parked = 8
+        /// The entries were moved to another queue past others that stayed, so they count as drained, not as lost.
+        case moved = 9
 
         /// The name that the tool prints.
         package var name: String { String(describing: self) }
+    }
+
+    /// The feature bits that a store with this row must have.
+    package var features: UInt64 {
+        (isRemoval ? Superblock.removalFeature : 0) | (reason == .moved ? Superblock.movedGapFeature : 0)
     }
 
     package var reason: Reason
@@ -83,7 +90,9 @@ extension LostRow {
     ///
     /// If exactly the dead letters of a ``Reason/parked`` row are discarded later, the `discarded` row has the same key
     /// and replaces it. That row keeps the non-zero anchor, which shows that it also records a gap in the queue.
-    package var isRemoval: Bool { reason == .deleted || reason == .parked || reason == .discarded && anchor != .zero }
+    package var isRemoval: Bool {
+        reason == .deleted || reason == .parked || reason == .moved || reason == .discarded && anchor != .zero
+    }
 
     /// Whether the row records a gap in the queue, that is, positions that no block contains.
     package var isGap: Bool { reason == .damaged || reason == .missing || isRemoval }

@@ -11,7 +11,8 @@ package struct MoveReceipt: Sendable, Hashable {
 
     /// The number of the target queue.
     package var queue: UInt32
-    /// A name for the source queue that is unique among all stores, in at most 255 bytes.
+    /// A name for the source queue that is unique among all stores, and optionally `#` and a ``tag``, in at most 255
+    /// bytes.
     package var source: String
     /// The position in the source queue of the last entry that was received.
     package var through: UInt64
@@ -19,6 +20,11 @@ package struct MoveReceipt: Sendable, Hashable {
     package init(queue: UInt32, source: String, through: UInt64) {
         (self.queue, self.source, self.through) = (queue, LeadCause.truncated(source), through)
     }
+
+    /// The name of the source queue, without the tag.
+    package var sourceQueue: Substring { source.prefix { $0 != "#" } }
+    /// The text with which the mover recognises the entry at ``through``; empty if an earlier release moved it.
+    package var tag: Substring { source.drop { $0 != "#" }.dropFirst() }
 
     package func encoded() -> [UInt8] {
         var bytes = [UInt8](bigEndian: queue)

@@ -31,15 +31,18 @@ package struct RetainedChanges: Sendable, Hashable {
     package var departures: [UInt32: DepartureLog] = [:]
     /// The receipts of the last moves into this store's queues, oldest first; stored in a row of its own.
     package private(set) var moves: [MoveReceipt] = []
+    /// The entries that were queued again; stored in a row of its own.
+    package var requeues = RequeueLog()
 
     package init() {}
 
     /// The rows of the superblock that store this value, without empty ones.
     package var rows: [(key: [UInt8], fields: [UInt8])] {
         historyRows + departures.map { (key: DepartureLog.key(queue: $0.key), fields: $0.value.encoded()) }
+            + [(key: RequeueLog.key, fields: requeues.encoded())].filter { !$0.fields.isEmpty }
     }
 
-    /// The superblock rows that store this value, except those of ``departures``, which change far more often.
+    /// The superblock rows that store this value, except those of ``departures`` and ``requeues``, which can be large.
     package var historyRows: [(key: [UInt8], fields: [UInt8])] {
         [
             (key: Self.key, fields: encoded()), (key: LeadCauses.key, fields: causes.encoded()),
@@ -58,16 +61,24 @@ package struct RetainedChanges: Sendable, Hashable {
         }
     }
 
-    /// Records a receipt, unless the same two queues already have one for a later position.
+    /// Records a receipt in place of the earlier one of the same two queues.
+    ///
+    /// A tagged receipt can be for a lower position than the earlier one, because its source can have been rolled back.
     package mutating func add(_ receipt: MoveReceipt) {
-        guard receipt.through > moved(from: receipt.source, to: receipt.queue) else { return }
-        let others = moves.filter { $0.queue != receipt.queue || $0.source != receipt.source }
+        let earlier = self.receipt(from: receipt.sourceQueue, to: receipt.queue)
+        guard !receipt.tag.isEmpty || receipt.through > earlier?.through ?? 0 else { return }
+        let others = moves.filter { $0.queue != receipt.queue || $0.sourceQueue != receipt.sourceQueue }
         moves = (others + [receipt]).suffix(MoveReceipt.countMax)
     }
 
-    /// The position up to which `queue` has received the entries of `source`; 0 if it has no receipt.
-    package func moved(from source: String, to queue: UInt32) -> UInt64 {
-        moves.last { $0.queue == queue && $0.source == source }?.through ?? 0
+    /// The last receipt of `queue` for the entries of `source`.
+    package func receipt(from source: some StringProtocol, to queue: UInt32) -> MoveReceipt? {
+        moves.last { $0.queue == queue && $0.sourceQueue == source }
+    }
+
+    /// The recorded requests to move entries out of a queue, oldest first.
+    package func moves(outOf queue: UInt32) -> [Removal.Intent] {
+        removals.map(\.intent).filter { $0.action == .move && $0.queue == queue }
     }
 
     /// Records a restore, and evicts the oldest one if there are too many.
@@ -88,6 +99,10 @@ package struct RetainedChanges: Sendable, Hashable {
         case MoveReceipt.key:
             var reader = ByteReader(fields)
             while reader.remaining > 0 { add(try MoveReceipt(&reader)) }
+        case RequeueLog.key:
+            // Only a recovery finds several versions. It cannot tell which is the newest, so it keeps no valid trace.
+            let found = try RequeueLog(decoding: fields)
+            if requeues.trace == nil { requeues = found } else if found != requeues { requeues.trace = .max }
         case RestoreRecord.key:
             // The row never changes in the life of a store, so all its versions are equal.
             var reader = ByteReader(fields)

@@ -54,7 +54,7 @@ package enum RowRules {
         switch row.reason {
         case .dropped, .expired:
             guard row.anchor == .zero else { throw FormatError("entries that were \(row.reason.name) have an anchor") }
-        case .removed, .damaged, .missing, .discarded, .deleted, .parked: break
+        case .removed, .damaged, .missing, .discarded, .deleted, .parked, .moved: break
         }
         guard row.reason == .damaged || row.block.isEmpty else {
             throw FormatError("a row of the table 'lost' has \(row.block.count) bytes too many")

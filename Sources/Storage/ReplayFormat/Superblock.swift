@@ -48,8 +48,10 @@ package struct Superblock: Sendable, Hashable {
     package static let removalFeature: UInt64 = 8
     /// The feature bit of a restored store that awaits its primary: older programs would grant the wrong region a lease.
     package static let awaitedPrimaryFeature: UInt64 = 16
+    /// The feature bit of a store in which a move left gaps: older programs would report their rows as damage.
+    package static let movedGapFeature: UInt64 = 32
     package static let knownIncompatibleFeatures =
-        journalFeature | leaseFeature | walFeature | removalFeature | awaitedPrimaryFeature
+        journalFeature | leaseFeature | walFeature | removalFeature | awaitedPrimaryFeature | movedGapFeature
     package static let knownReadCompatibleFeatures: UInt64 = 0
 
     package init(store: StoreID, created: Timestamp) {

@@ -30,7 +30,7 @@ package struct QueueMetrics: Sendable {
             switch row.reason {
             case .discarded: counts[place.queue, default: .init()].discarded &+= row.entries
             case .damaged: counts[place.queue, default: .init()].damaged &+= row.entries
-            case .dropped, .expired, .removed, .missing, .deleted, .parked: break
+            case .dropped, .expired, .removed, .missing, .deleted, .parked, .moved: break
             }
             return true
         }

@@ -114,6 +114,8 @@ package struct InputWrites {
     private let ignoresIdentities: Bool
     /// Whether the last object had a position, as the entries that `drain` and `records` print do.
     package private(set) var wasEntry = false
+    /// The identity that the last object had, if it was ignored.
+    package private(set) var ignoredIdentity: WriteIdentity?
 
     package init(incarnation: UInt64? = nil, ignoresIdentities: Bool = false) {
         (self.incarnation, self.ignoresIdentities) = (incarnation, ignoresIdentities)
@@ -137,6 +139,10 @@ package struct InputWrites {
         }
         let (key, value) = try fields.content()
         haveIdentities = false
+        ignoredIdentity = nil
+        if let origin = fields.origin, let incarnation = fields.incarnation, let sequence = fields.sequence {
+            ignoredIdentity = WriteIdentity(origin: origin, incarnation: incarnation, sequence: sequence)
+        }
         return .new(
             NewWrite(key: key, kind: fields.kind, value: value, timestamp: fields.timestamp, clock: fields.clock ?? [])
         )

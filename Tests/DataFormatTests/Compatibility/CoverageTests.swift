@@ -129,7 +129,7 @@ private struct FrameCodecs {
         #expect(uses.limitFlags == 3)
         // No program opens an incomplete store. `RetainedChanges` has rows with names of their own.
         let names = Set(Superblock.Name.allCases.map(\.rawValue)).subtracting(["incomplete"]).union([
-            "changes", "removals", "departures", "restores",
+            "changes", "removals", "departures", "restores", "receipts", "requeues",
         ])
         #expect(uses.superblock == names)
         #expect(uses.kinds == Set(OutstandingWrite.Kind.allCases))

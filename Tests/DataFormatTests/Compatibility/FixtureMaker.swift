@@ -69,6 +69,7 @@ struct FixtureMaker {
         try await makeQueues()
         try await makeLeft()
         try await makeRemoved()
+        try await makeRequeued()
         try await makeFailover()
         try await makeHistory()
         try await makeLeases()
@@ -233,6 +234,33 @@ struct FixtureMaker {
         _ = try await controller.execute(.remove(.drop, [41], of: "eu", queue: queue))
         await controller.close()
         try keep("removed", directory.appending("removed"))
+    }
+
+    /// Moves two entries past one that stays, and retries a dead letter.
+    private func makeRequeued() async throws {
+        let controller = try await create("requeued")
+        try await controller.append(writes(1...4), to: "eu")
+        let (source, target) = (
+            try await controller.store.statistics(of: "eu").queue, try await controller.store.statistics(of: "us").queue
+        )
+        let requeue = Requeue(
+            receipt: MoveReceipt(queue: target, source: "a#1 2", through: 3),
+            sources: [Requeue.Source(Provenance(queue: source, position: 2, isFirst: true), count: 2)]
+        )
+        _ = try await LocalQueues(controller).append(writes(2...3), to: ["us"], as: requeue, ifEpoch: nil)
+        let intent = Removal.Intent(
+            .move,
+            "eu",
+            queue: source,
+            positions: 1...3,
+            target: "us",
+            cause: LeadCause(by: "a test")
+        )
+        _ = try await controller.execute(.remove(RemovalStep(intent, [2...3], isSelective: true)))
+        _ = try await controller.execute(.remove(.park, [1], of: "eu", queue: source))
+        _ = try await controller.retryDeadLetters("eu", .all)
+        await controller.close()
+        try keep("requeued", directory.appending("requeued"))
     }
 
     /// Appends from seventeen incarnations, so that the first is forgotten and becomes the floor.

@@ -265,6 +265,12 @@ enum FormatTargets {
                 try Fixture(name: name).copy(to: directory.appending(name))
                 var kept = try StoreReader.open(directory.appending(name)).withSnapshot { $0.retainedChanges() }
                 kept.add(MoveReceipt(queue: 1, source: "a", through: 2))
+                kept.requeues.add(
+                    7,
+                    of: 1,
+                    from: Provenance(store: StoreID(high: 1, low: 2), queue: 2, position: 3, isFirst: true)
+                )
+                kept.requeues.trace = 1
                 return kept.rows.map { [UInt8($0.key.count)] + $0.key + $0.fields }
             }
         },
@@ -276,6 +282,7 @@ enum FormatTargets {
             for row in kept.rows { _ = try again.merge(row: row.key, row.fields.span) }
             try same(again.moves, kept.moves)
             try same(again.departures, kept.departures)
+            try same(again.requeues, kept.requeues)
             try same(again.restores, kept.restores)
             try same(again.removals.map(\.intent.positions), kept.removals.map(\.intent.positions))
             return true

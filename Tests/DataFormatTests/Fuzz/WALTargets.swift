@@ -88,6 +88,12 @@ enum WALTargets {
         let appends: [FailoverCommand] = [
             .appendFromOutbox(["eu"], frames),
             .appendMoved("eu", frames, MoveReceipt(queue: 1, source: "a", through: 2)),
+            .appendRequeued(
+                ["eu"],
+                frames,
+                Requeue(sources: [.init(Provenance(queue: 2, position: 3, isFirst: true), count: 1)])
+            ),
+            .markResync("eu"),
         ]
         return (steps.map(FailoverCommand.wal) + appends).map { [$0.kind] + $0.encoded() }
     }

@@ -19,7 +19,8 @@ struct Append: AsyncParsableCommand {
 
             A queue remembers the identities of the writes that 'drain' has removed, and treats them as duplicates. If \
             you append such writes, the command saves them to a file in the same way and fails. To queue them again, \
-            use --as-new.
+            use --as-new. That is refused if the queue has a write of the same key that is newer, or may be, unless \
+            you add --force.
 
             To make the command idempotent, give each object an identity: an origin, a sequence, and an incarnation \
             (or --incarnation). Writes that were already accepted then count as duplicates, and are not queued twice. \
@@ -44,6 +45,8 @@ struct Append: AsyncParsableCommand {
     var incarnation: UInt64?
     @Flag(help: "Ignore origin, incarnation and sequence, and queue every object as a new write.")
     var asNew = false
+    @Flag(help: "With --as-new, queue exported entries even if newer writes of their keys are queued.")
+    var force = false
     @Option(
         help: """
             The number of objects per commit, 1 to \(StoreLimits.callEntriesMax) (default: 256, or fewer when the \
@@ -76,6 +79,7 @@ struct Append: AsyncParsableCommand {
             throw ValidationError("--rejected needs --skip-malformed, whose skipped lines it saves.")
         }
         guard !asNew || incarnation == nil else { throw ValidationError("Give either --as-new or --incarnation.") }
+        guard asNew || !force else { throw ValidationError("--force needs --as-new, whose check it skips.") }
         guard !regions.isEmpty else { throw ValidationError("Name at least one region with --region.") }
         guard Set(regions).count == regions.count else { throw ValidationError("Name each region once.") }
     }
@@ -86,6 +90,11 @@ struct Append: AsyncParsableCommand {
             errorOutput("holdfast: The input '\(file)' contains no JSON object, so nothing was queued.")
         }
         if !printAcks { try printSummary(outcome) }
+        for region in regions where HoldfastTool.takesText || printAcks {
+            if let warning = outcome.order?.warning(for: region, count: outcome.read) {
+                errorOutput("holdfast: \(warning)")
+            }
+        }
         if outcome.read > 0, outcome.totals.allSatisfy({ $0.duplicates == outcome.read }), !HoldfastTool.wantsJSON {
             errorOutput(
                 "holdfast: Nothing was queued, because every write was queued before. If the writes are new, use a "
@@ -109,12 +118,13 @@ struct Append: AsyncParsableCommand {
     private func printSummary(_ outcome: AppendRun.Outcome) throws {
         let printer = ListPrinter(format.forList)
         for total in outcome.totals {
-            let positions = total.positions
+            let (positions, warning) = (total.positions, outcome.order?.warning(for: total.region, count: outcome.read))
             try printer.row([
                 Field("region", total.region), Field("read", outcome.read), Field("accepted", total.accepted),
                 Field("duplicates", total.duplicates), Field("malformed", outcome.malformed),
                 Field("dropped", total.dropped).inJSON(if: total.dropped > 0),
                 Field("first", positions?.lowerBound).unlessNull, Field("through", positions?.upperBound).unlessNull,
+                Field(json: "orderWarning", warning).only(if: warning != nil),
             ])
         }
         try printer.end(empty: "The input was empty.")

@@ -28,6 +28,10 @@ final class AppendCommits {
         /// Writes without an identity; a batch fills either this array or `known`, not both.
         var new: [NewWrite] = []
         var places: [InputPlace] = []
+        /// Whether any of the writes has been in a queue before.
+        var isRequeued = false
+        /// Those of the writes that `--as-new` must check.
+        var old: [AppendOrder.OldWrite] = []
     }
 
     /// Holds the task of the commit in flight, if there is one, so that the signal handler can cancel it.
@@ -41,6 +45,7 @@ final class AppendCommits {
     private var call: AppendCall
     private let store: AppendStore
     private let running: Running
+    private let order: AppendOrder?
     private let onDuplicateEntry: (InputObject) -> Void
     private(set) var totals: [Total]
     /// The batch that is being filled, the elapsed time in milliseconds at its first write, and its raw size.
@@ -58,9 +63,11 @@ final class AppendCommits {
         _ call: AppendCall,
         _ store: AppendStore,
         _ running: Running,
+        _ order: AppendOrder?,
         onDuplicateEntry: @escaping (InputObject) -> Void
     ) {
         (self.call, self.store, self.running, self.onDuplicateEntry) = (call, store, running, onDuplicateEntry)
+        self.order = order
         totals = call.regions.map { Total(region: $0) }
     }
 
@@ -86,10 +93,13 @@ final class AppendCommits {
 
     /// Adds a write to the batch that is being filled.
     ///
-    /// The input `object` is retained until the commit if `keepsText` is true, or if `isEntry` says that the object is
-    /// an exported queue entry.
-    func add(_ write: InputWrite, _ object: InputObject, isEntry: Bool, keepsText: Bool) {
+    /// The input `object` is retained until the commit if `keepsText` is true, or if the `decoder` that has just read it
+    /// says that it is an exported queue entry.
+    func add(_ write: InputWrite, _ object: InputObject, _ decoder: InputWrites, keepsText: Bool) {
         if count == 0 { begunAt = System.elapsedMilliseconds }
+        let (isEntry, old) = (decoder.wasEntry, AppendOrder.oldWrite(write, object, decoder))
+        if isEntry || old != nil { batch.isRequeued = true }
+        if let old { batch.old.append(old) }
         if isEntry || keepsText { kept.next.append((count, object, isEntry)) }
         switch write {
         case .known(let write): batch.known.append(write)
@@ -113,7 +123,9 @@ final class AppendCommits {
         try await finish()
         guard count > 0 else { return }
         let access = try await store.opened()
-        let commit = Task { [call, batch] in try await call.commit(batch, to: access) }
+        try await order?.check(batch.old, in: access, progress: progressText)
+        let commit = Task { [call, batch, submitted] in try await call.commit(batch, after: submitted.count, to: access)
+        }
         running.withLock { $0 = commit }
         submitted = (submitted.count + UInt64(count), batch.places.last)
         (batch, bytes, kept) = (Batch(), 0, (kept.next, []))
@@ -147,17 +159,41 @@ struct AppendCall: Sendable {
     var ifEpoch: UInt64?
     /// Whether acknowledgements are printed; cleared if the reader closes the pipe, while the appends continue.
     var printsAcks: Bool
+    private let requeued = RequeuedAppend()
+    /// The origin of old writes that need new identities, which the store cannot assign in the same request.
+    private let newOrigin = RegionID(stringLiteral: "\(StoreID.random()).m0")
+
+    init(regions: [RegionID], ifEpoch: UInt64?, printsAcks: Bool) {
+        (self.regions, self.ifEpoch, self.printsAcks) = (regions, ifEpoch, printsAcks)
+    }
+
+    /// Sends a batch that follows `count` earlier writes, and returns the response.
+    private func send(_ batch: AppendCommits.Batch, after count: UInt64, to store: StoreAccess)
+        async throws(HoldfastError) -> ControlMessage
+    {
+        let members: JSONFields = ["regions": regions, "epoch": ifEpoch]
+        guard batch.isRequeued else {
+            let content: ControlMessage.Content = batch.new.isEmpty ? .writes(batch.known) : .new(batch.new)
+            return try await store.answer(ControlMessage("append", members, content))
+        }
+        let first = WriteIdentity(origin: newOrigin, incarnation: 0, sequence: count + 1)
+        return try await requeued.send(
+            batch.known + NewWrite.numbered(batch.new, from: first),
+            members,
+            Requeue(),
+            to: store
+        )
+    }
 
     /// Appends a batch and, with `--print-acks`, prints its receipts at once, since the producer may wait for them.
     fileprivate func commit(
         _ batch: AppendCommits.Batch,
+        after count: UInt64,
         to store: StoreAccess
     ) async throws -> (receipts: [AppendReceipt], isPipeClosed: Bool) {
         let places = batch.places
         do {
-            let members: JSONFields = ["regions": regions, "epoch": ifEpoch]
-            let request = ControlMessage("append", members, batch.new.isEmpty ? .writes(batch.known) : .new(batch.new))
-            guard case .appended(let receipts) = try FailoverOutcome(try await store.answer(request)),
+            guard case .appended(let receipts) = try FailoverOutcome(try await send(batch, after: count, to: store)),
                 receipts.count == regions.count
             else { throw FailoverOutcome.wrong }
             return (receipts, printsAcks ? try !print(receipts, through: batch.new.isEmpty ? nil : places.last) : false)

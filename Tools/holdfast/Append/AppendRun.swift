@@ -5,7 +5,7 @@ import TextFormats
 
 /// One run of `append`: reads the input, commits it in batches, and accounts for every object on failure.
 final class AppendRun {
-    typealias Outcome = (read: UInt64, malformed: UInt64, totals: [AppendCommits.Total])
+    typealias Outcome = (read: UInt64, malformed: UInt64, totals: [AppendCommits.Total], order: AppendOrder?)
 
     /// Without `--batch`, a partial batch is committed after 200 ms without input, or once the batch is 1000 ms old.
     private static let (pauseMilliseconds, ageMilliseconds): (Int64, Int64) = (200, 1000)
@@ -19,6 +19,8 @@ final class AppendRun {
     private let unqueued = UnqueuedInput()
     private let store: AppendStore
     private let commits: AppendCommits
+    /// The check of `--as-new`; nil without that flag, or with `--force`.
+    private let order: AppendOrder?
     private let interruption: Interruption
     /// The object that has been read, but not yet added to a batch.
     private var current: InputObject?
@@ -38,7 +40,8 @@ final class AppendRun {
         }
         store = AppendStore(command.argument.path, interruption)
         let call = AppendCall(regions: command.regions, ifEpoch: command.epoch.ifEpoch, printsAcks: command.printAcks)
-        commits = AppendCommits(call, store, running) { [unqueued] in unqueued.add($0) }
+        order = command.asNew && !command.force ? AppendOrder(command.regions) : nil
+        commits = AppendCommits(call, store, running, order) { [unqueued] in unqueued.add($0) }
     }
 
     func run() async throws -> Outcome {
@@ -48,6 +51,9 @@ final class AppendRun {
             // same store, which holds the write lock until its output has been read.
             let state = isStream ? try command.argument.openReader().state() : try await store.opened().state()
             for region in command.regions { try state.check(region, command.argument.store) }
+            if let file = command.file, source.size != nil {
+                try await order?.check(file: file, in: try await store.opened())
+            }
             malformed = try await appendAll()
         } catch {
             // Finish the running commit, so that its outcome is known and its acknowledgement is printed.
@@ -58,7 +64,7 @@ final class AppendRun {
         }
         await store.close()
         try checkDuplicates()
-        return (read, malformed, commits.totals)
+        return (read, malformed, commits.totals, order)
     }
 
     // MARK: Reading
@@ -86,7 +92,7 @@ final class AppendRun {
                     try await commits.submit()
                     current = nil
                 }
-                commits.add(write, object, isEntry: decoder.wasEntry, keepsText: isStream)
+                commits.add(write, object, decoder, keepsText: isStream)
                 read += 1
                 progress.note(read, done: source.bytesRead)
                 guard commits.count == batch else { continue }
@@ -214,7 +220,10 @@ final class AppendRun {
 
     /// The command that queues the file at `path`.
     private func commandLine(for path: String, _ regions: [RegionID], asNew: Bool) -> String {
-        let identity = asNew ? ["--as-new"] : command.incarnation.map { ["--incarnation \($0)"] } ?? []
+        let identity =
+            asNew
+            ? ["--as-new"] + (command.force ? ["--force"] : [])
+            : command.incarnation.map { ["--incarnation \($0)"] } ?? []
         let guarded = command.epoch.ifEpoch.map { ["--if-epoch \($0)"] } ?? []
         let options = regions.map { "--region \($0)" } + identity + guarded
         let words = ["holdfast append", shellQuoted(command.argument.path.given)] + options + [shellQuoted(path)]

@@ -33,7 +33,8 @@ extension DeadLetterQueue {
             let (selection, found) = try changed.find()
             let (reader, positions) = (try argument.openReader(), found.sorted())
             let queue = try QueueScan(reader, argument.store).queue(of: region).row.number
-            let digest = PlanDigest(try reader.superblock().store, [UInt64(queue)] + positions)
+            let last = try reader.fingerprint(at: positions.last ?? 0, of: region)
+            let digest = PlanDigest(try reader.superblock().store, [UInt64(queue), last] + positions)
             guard yes else { return try printPlan(selection, found, digest) }
             try binding.check(digest)
             let (dropped, left) = try await argument.withStore { store in

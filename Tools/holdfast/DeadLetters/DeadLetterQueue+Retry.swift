@@ -15,6 +15,9 @@ extension DeadLetterQueue {
                   --drop-replaced   if a write replaces the whole value of its key
                   --force           if every write counts, or the receiver compares times
 
+                The same happens if it is unknown which of two writes is newer. --drop-replaced leaves such dead \
+                letters where they are, retries the others, and exits with 1.
+
                 Under the 'parkKey' policy, all dead letters of a key must be retried together, because a write is \
                 parked again as long as its key has another dead letter. A selection that includes only some of them \
                 is refused with exit code 1.
@@ -25,7 +28,7 @@ extension DeadLetterQueue {
         )
 
         @OptionGroup var changed: Changed
-        @Flag(help: "Discard the dead letters whose key has a newer write in the queue, and retry the others.")
+        @Flag(help: "Discard the dead letters whose key certainly has a newer write in the queue.")
         var dropReplaced = false
         @Flag(help: "Retry all selected dead letters, even if newer writes of their keys are queued.")
         var force = false
@@ -44,50 +47,64 @@ extension DeadLetterQueue {
 
         func run() async throws {
             let (selection, found) = try changed.find()
-            let (retried, dropped, warning, left) = try await argument.withStore { store in
+            let (result, left) = try await argument.withStore { store in
                 // `GuardedRetry` checks here whether newer writes of the same keys are queued, so that the check also
                 // works with a service of an earlier release.
                 let checked: JSONFields = ["force": store.usesSocket ? nil : true]
-                let retry = GuardedRetry(
-                    region,
-                    selection.letters(found),
-                    force ? .retry : dropReplaced ? .drop : .refuse
-                )
+                let policy = OrderPolicy(dropReplaced: dropReplaced, force: force)
+                let retry = GuardedRetry(region, selection.letters(found), policy)
                 let outcome = try await retry.run(store) { (command) async throws(HoldfastError) in
                     guard case .retryDead = command else { return try await store.execute(command) }
                     return try await store.execute(command, checked)
                 }
                 switch outcome {
                 case .refused(let refusal): throw failure(refusal, selection)
-                case .done(let retried, let dropped, let warning):
-                    return (retried, dropped, warning, try await store.statistics(of: region).dead)
+                case .done(let result): return (result, try await store.statistics(of: region).dead)
                 }
             }
+            let (undecided, warning) = (result.undecided, result.warning)
             try format.forObject.print([
-                Field("region", region), Field("retried", retried, as: "queued again"),
-                Field("dropped", dropped, as: "dropped, since replaced").only(if: dropReplaced),
+                Field("region", region), Field("retried", result.retried, as: "queued again"),
+                Field("dropped", result.dropped ?? 0, as: "dropped, since replaced").only(if: dropReplaced),
+                Field("undecided", undecided.count, as: "left, order unknown").only(if: !undecided.isEmpty),
                 Field("dead", left, as: "dead letters left"),
                 Field(json: "orderWarning", warning).only(if: warning != nil),
             ])
             if let warning, HoldfastTool.takesText { errorOutput("holdfast: \(warning)") }
+            guard let first = undecided.first else { return }
+            throw Failure(
+                .other,
+                code: OrderFindings.unknownCode,
+                "\(counted(UInt64(undecided.count), "dead letter stays", "dead letters stay")), because it is unknown "
+                    + "whether other writes of the same keys are newer. Compare the writes of these keys, and then "
+                    + "drop the dead letters, or retry them with --force.",
+                next: showCommand(first),
+                members(undecided)
+            )
+        }
+
+        private func showCommand(_ position: UInt64) -> String {
+            "holdfast dlq show \(shellQuoted(argument.store)) --region \(region) --position \(position)"
+        }
+
+        private func members(_ positions: [UInt64]) -> [(String, JSON)] {
+            [("region", region.json), ("positions", Array(positions.prefix(Self.positionsListed)).json)]
         }
 
         private func failure(_ refusal: GuardedRetry.Refusal, _ selection: EntrySelection) -> Failure {
             let command = "holdfast dlq retry \(shellQuoted(argument.store)) --region \(region)"
             switch refusal {
-            case .replaced(let positions):
+            case .order(let findings):
+                let count = counted(UInt64(findings.positions.count), "dead letter")
                 return Failure(
                     .other,
                     code: refusal.code,
-                    """
-                    Nothing was queued, because '\(region)' would end up with old values: \
-                    \(counted(UInt64(positions.count), "dead letter")), the first at position \(positions[0]), would \
-                    follow newer writes of the same keys. Decide before the newer writes are sent. If a write replaces \
-                    the whole value of its key, drop the old ones with the command below. If every write counts, or \
-                    the receiver compares times or clocks, use --force instead of --drop-replaced.
-                    """,
-                    next: "\(command) \(selection.words) --drop-replaced",
-                    [("region", region.json), ("positions", Array(positions.prefix(Self.positionsListed)).json)]
+                    "Nothing was queued, because "
+                        + findings.explanation(count, for: region, flags: ("--drop-replaced", "--force"))
+                        + " Decide before the queued writes are sent.",
+                    next: findings.replaced.isEmpty
+                        ? showCommand(findings.positions[0]) : "\(command) \(selection.words) --drop-replaced",
+                    members(findings.positions)
                 )
             case .partOfKey(let letters):
                 let more = letters.count < GuardedRetry.lettersNamed ? "" : " and perhaps others"
@@ -98,7 +115,7 @@ extension DeadLetterQueue {
                         + "\(letters.map(\.position).text)\(more) have the same keys and are not selected, so the "
                         + "retried ones would be parked again. Nothing was queued.",
                     next: "\(command) --key \(shellQuoted(letters[0].write.keyText))",
-                    [("region", region.json), ("positions", letters.map(\.position).json)]
+                    members(letters.map(\.position))
                 )
             }
         }

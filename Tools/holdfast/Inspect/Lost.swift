@@ -9,8 +9,9 @@ struct Lost: ParsableCommand {
         abstract: "List the entries that left a queue without being delivered.",
         discussion: """
             Each row is a range of positions with its reason: dropped to make room, expired, removed with its region, \
-            damaged, missing, deleted with 'drop', parked with 'park', or discarded with 'dlq drop'. The list includes \
-            regions that have been removed. Works while another process has the store open.
+            damaged, missing, deleted with 'drop', parked with 'park', discarded with 'dlq drop', or moved past \
+            entries that stayed. The list includes regions that have been removed. Works while another process has \
+            the store open.
 
             'queues' counts dropped, expired, deleted and discarded entries as dropped, and damaged and missing \
             entries as lost. Parked entries became dead letters, and may have been queued again since. The store keeps \

@@ -1,4 +1,5 @@
 import ArgumentParser
+import Bytes
 import Holdfast
 import TextFormats
 
@@ -38,9 +39,12 @@ extension Region {
                 let fields = [
                     Field("region", region), Field("entries", queue.entries),
                     Field("dead", queue.dead, as: "dead letters"),
+                    Field("warning", "'\(region)' lacks writes. Resynchronise it before you add it again.")
+                        .only(if: queue.needsResync),
                 ]
+                let chain = try await store.read { (view) throws(HoldfastError) in try view.regionRow(region)?.chain }
                 let digest = try await store.planDigest([
-                    UInt64(queue.queue), queue.nextPosition, queue.entries, queue.dead,
+                    UInt64(queue.queue), queue.nextPosition, queue.entries, queue.dead, chain?.low ?? 0,
                 ])
                 guard yes || queue.entries == 0 && queue.dead == 0 else {
                     let plan =

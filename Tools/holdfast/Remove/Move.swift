@@ -19,10 +19,14 @@ struct Move: AsyncParsableCommand, Interruptible {
               --skip-accepted   if the target's region already has these writes
               --as-new          to queue all writes under new identities
 
-            The writes go to the end of the target's queue. If it has newer writes of the same keys, nothing is moved \
-            either, unless you add one of these flags:
+            The writes go to the end of the target's queue. If it has writes of the same keys that are newer, or may \
+            be, nothing is moved either, unless you add one of these flags:
               --drop-replaced   if a write replaces the whole value of its key
               --force           if every write counts, or the receiver compares times
+
+            Some writes can stay in the source, and the exit code is then 1: with --drop-replaced those whose order is \
+            unknown, and under 'parkKey' those whose key has a dead letter. If the source is marked as needing a \
+            resync, the target is marked too.
 
             If the target is full, the command moves what fits, and waits up to --wait for more room.
 
@@ -52,9 +56,9 @@ struct Move: AsyncParsableCommand, Interruptible {
         help: "Give the writes new identities, so that neither the target nor its receiver treats them as duplicates."
     )
     var asNew = false
-    @Flag(help: "Delete the writes whose key has a newer write in the target, and move the others.")
+    @Flag(help: "Delete the writes whose key certainly has a newer write in the target.")
     var dropReplaced = false
-    @Flag(help: "Move all writes, even if the target has newer writes of their keys.")
+    @Flag(help: "Move the writes even if the target has newer writes of their keys.")
     var force = false
     @Option(help: ArgumentHelp("The last position to move (default: the whole queue).", valueName: "position"))
     var through: UInt64?
@@ -78,36 +82,69 @@ struct Move: AsyncParsableCommand, Interruptible {
     func run() async throws {
         guard yes else { return try printPlan(try plan()) }
         let isOneStore = try QueueMove.isOneStore(argument.path.given, toStore)
-        let fields = try await argument.withStore { source in
+        let (plan, fields) = try await argument.withStore { source in
             guard let toStore, !isOneStore else { return try await move(from: source, to: source) }
             let target = try await StoreAccess(toStore)
             do {
-                let fields = try await move(from: source, to: target)
+                let result = try await move(from: source, to: target)
                 await target.close()
-                return fields
+                return result
             } catch {
                 await target.close()
                 throw error
             }
         }
         try format.forObject.print(fields)
+        try checkNothingStays(plan)
     }
 
-    /// Moves the entries, and returns the result.
-    private func move(from source: StoreAccess, to target: StoreAccess) async throws -> [Field] {
+    /// Moves the entries, and returns the plan and the result.
+    private func move(from source: StoreAccess, to target: StoreAccess) async throws -> (MovePlan, [Field]) {
         let plan = try plan()
-        try binding.check(try plan.digest(dropsReplaced: dropReplaced))
+        let (digest, hasBegun) = try plan.digest()
+        // A finished move has no entries left to compare, and repeating it changes nothing.
+        if !hasBegun || plan.tally.entries > 0 { try binding.check(digest, hasBegun: hasBegun) }
         let move = QueueMove(plan, from: source, to: target, reason: cause.reason ?? "")
-        try await move.run(dropsReplaced: dropReplaced)
+        try await move.run()
         let left = try await source.statistics(of: region)
-        let warning = force || plan.tally.entries == 0 ? nil : move.orderWarning
-        return [
+        let counts = [
             Field("region", region), Field("toRegion", plan.target.region, as: "to region"),
             Field("moved", move.moved.count), Field("duplicates", move.duplicates, as: "already in the target"),
             Field("dropped", move.dropped.count, as: "dropped, since replaced").only(if: dropReplaced),
-            Field("remaining", left.entries, as: "still queued").inTable(if: left.entries > 0), deadField(left.dead),
-            Field("orderWarning", warning, as: "warning").only(if: warning != nil),
-        ] + move.warningFields
+            Field("remaining", left.entries, as: "still queued").inTable(if: left.entries > 0),
+        ]
+        let warning = Field("orderWarning", move.orderWarning, as: "warning").only(if: move.orderWarning != nil)
+        return (plan, counts + stayingFields(plan, left.dead, left.needsResync) + [warning] + move.warningFields)
+    }
+
+    /// Throws if the move has left entries in the source, so that a script does not retire a queue that is not empty.
+    private func checkNothingStays(_ plan: MovePlan) throws {
+        guard let first = plan.staying.min() else { return }
+        var sentences: [String] = []
+        if plan.undecided > 0 {
+            sentences.append(
+                "\(counted(plan.undecided, "write stays", "writes stay")) in '\(region)', because it is unknown whether "
+                    + "the target's writes of the same keys are newer. Compare the writes of these keys, and then drop "
+                    + "the outdated ones, or move them with --force."
+            )
+        }
+        if plan.heldBack > 0 {
+            sentences.append(
+                "\(counted(plan.heldBack, "write stays", "writes stay")) in '\(region)', because 'parkKey' lets no "
+                    + "write overtake a dead letter of its key. Retry or drop the dead letters, and move again."
+            )
+        }
+        throw Failure(
+            .other,
+            code: plan.undecided > 0 ? OrderFindings.unknownCode : "partOfKey",
+            sentences.joined(separator: " "),
+            next: getCommand(first),
+            [("region", region.json), ("entries", plan.staying.count.json)]
+        )
+    }
+
+    private func getCommand(_ position: UInt64) -> String {
+        "holdfast get \(shellQuoted(argument.store)) --region \(region) --position \(position)"
     }
 
     /// Reads both queues, and throws if the move would lose writes or put old values behind newer ones.
@@ -120,7 +157,8 @@ struct Move: AsyncParsableCommand, Interruptible {
             through: through,
             to: path,
             toRegion ?? region,
-            asNew: asNew
+            asNew: asNew,
+            OrderPolicy(dropReplaced: dropReplaced, force: force)
         )
         if let first = plan.accepted.first, !skipAccepted {
             let count = plan.accepted.tally.entries
@@ -133,28 +171,32 @@ struct Move: AsyncParsableCommand, Interruptible {
                 [("region", region.json), ("entries", count.json)]
             )
         }
-        if let first = plan.replaced.first, !dropReplaced, !force {
-            let count = plan.replaced.tally.entries
-            throw Failure(
-                .other,
-                code: "replaced",
-                "Nothing was moved, because '\(plan.target.region)' would end up with old values: "
-                    + "\(counted(count, "write")), the first at position \(first) of '\(region)', would follow newer "
-                    + "writes of the same keys. If a write replaces the whole value of its key, add --drop-replaced. "
-                    + "If every write counts, or the receiver compares times or clocks, add --force.",
-                [("region", region.json), ("entries", count.json)]
-            )
-        }
-        return plan
+        let findings = plan.findings
+        guard plan.policy == .refuse, let first = findings.positions.first else { return plan }
+        let count = counted(UInt64(findings.positions.count), "write")
+        throw Failure(
+            .other,
+            code: findings.code,
+            "Nothing was moved, because "
+                + findings.explanation(count, for: plan.target.region, flags: ("--drop-replaced", "--force")),
+            next: findings.replaced.isEmpty ? getCommand(first) : nil,
+            [("region", region.json), ("entries", findings.positions.count.json)]
+        )
     }
 
-    private func deadField(_ dead: UInt64) -> Field {
-        Field("dead", dead, as: "dead letters that stay").inTable(if: dead > 0)
+    /// The fields of the plan and of the result that say what the target does not get.
+    private func stayingFields(_ plan: MovePlan, _ dead: UInt64, _ needsResync: Bool) -> [Field] {
+        [
+            Field("undecided", plan.undecided, as: "stay, order unknown").only(if: plan.undecided > 0),
+            Field("heldBack", plan.heldBack, as: "stay behind dead letters").only(if: plan.heldBack > 0),
+            Field("dead", dead, as: "dead letters that stay").inTable(if: dead > 0),
+            Field("needsResync", true, as: "target needs a resync").only(if: needsResync),
+        ]
     }
 
     private func printPlan(_ plan: MovePlan) throws {
         let (store, warning) = (toStore.map { " in \($0)" } ?? "", try inFlightWarning(plan.source, argument.path))
-        let order = force ? nil : plan.orderWarning()
+        let (order, row) = (plan.orderWarning(), plan.source.row)
         let command = Advice.typed(without: "--if-plan") + (through != nil ? "" : " --through \(plan.through)")
         try format.forObject.printPlan(
             "move \(counted(plan.tally.entries, "entry", "entries")) from '\(region)' to "
@@ -164,11 +206,12 @@ struct Move: AsyncParsableCommand, Interruptible {
                 Field(json: "entries", plan.tally.entries),
                 Field("rawBytes", plan.tally.bytes, as: "size", bytesText(plan.tally.bytes)),
                 Field("skipped", plan.accepted.tally.entries, as: "accepted before").only(if: skipAccepted),
-                Field("replaced", plan.replaced.tally.entries).only(if: dropReplaced || force),
-                deadField(plan.source.row.counters.dead), Field("warning", warning).only(if: warning != nil),
+                Field("replaced", plan.findings.replaced.count).only(if: dropReplaced || force),
+            ] + stayingFields(plan, row.counters.dead, row.needsResync) + [
+                Field("warning", warning).only(if: warning != nil),
                 Field("orderWarning", order, as: "warning").only(if: order != nil),
             ],
-            next: try plan.digest(dropsReplaced: dropReplaced).applied(by: command)
+            next: try plan.digest().digest.applied(by: command)
         )
     }
 }

@@ -12,28 +12,42 @@ struct MovePlan {
     let target: QueueReader
     /// The last position to move.
     let through: UInt64
+    let policy: OrderPolicy
     let scan: QueueScan
+    private(set) var identities: MoveIdentities
+    private(set) var order: MoveOrder
+    /// The entries that leave the source.
     private(set) var tally = Tally()
     /// The writes that the target would ignore as duplicates although it may never have had them.
     private(set) var accepted = SelectedEntries()
-    /// The writes that would follow newer writes of their keys in the target.
-    private(set) var replaced = SelectedEntries()
+    private(set) var findings = OrderFindings()
+    /// The entries that `--drop-replaced` deletes.
+    private(set) var dropped = SelectedEntries()
+    /// The positions of the entries that stay in the source, because their order is unknown or because of `parkKey`.
+    private(set) var staying: Set<UInt64> = []
+    /// The number of entries that stay behind a dead letter of their key.
+    private(set) var heldBack: UInt64 = 0
 
     private let here: StoreReader
     private let there: StoreReader
     private let ids: (source: StoreID, target: StoreID)
-    /// The origin that `--as-new` gives to the moved writes; nil if the writes keep their identities.
-    private let newOrigin: RegionID?
+    private let asNew: Bool
     /// The identities that the target has accepted, and those of them that are still queued or dead letters.
     private var (seen, held) = (IdentitySet(), IdentitySet())
-    /// The writes of the source that the target already has, ordered by their positions in the source.
-    private var shared = NewerWrites()
-    /// The writes in the target's queue, ordered by the time at which they were queued.
-    private var queued = NewerWrites()
+    /// The last entry that is not dropped, which an interrupted move still has because it leaves the source last.
+    private var lastKept: UInt64?
+    /// The receipt of an opposite move that had left entries behind, but removed all that it copied, before this plan.
+    private var finishedOpposite: MoveReceipt?
 
-    init(from: StorePath, _ region: RegionID, through: UInt64?, to: StorePath, _ targetRegion: RegionID, asNew: Bool)
-        throws
-    {
+    init(
+        from: StorePath,
+        _ region: RegionID,
+        through: UInt64?,
+        to: StorePath,
+        _ targetRegion: RegionID,
+        asNew: Bool,
+        _ policy: OrderPolicy
+    ) throws {
         (here, there) = (try from.openReader(), try to.openReader())
         let (own, other) = (try here.superblock(), try there.superblock())
         guard !own.hasWAL, !other.hasWAL else {
@@ -44,57 +58,75 @@ struct MovePlan {
                 "The source and the target are the same queue, or copies of it. Give another --to-region."
             )
         }
-        var targetScan = try QueueScan(there, to.store)
-        scan = try QueueScan(here, from.store)
-        (source, target) = (try scan.queue(of: region), try targetScan.queue(of: targetRegion))
+        var (sourceScan, targetScan) = (try QueueScan(here, from.store), try QueueScan(there, to.store))
+        let (source, target) = (try sourceScan.queue(of: region), try targetScan.queue(of: targetRegion))
+        (scan, self.source, self.target, self.asNew, self.policy) = (sourceScan, source, target, asNew, policy)
         (ids, self.through) = ((own.store, other.store), min(through ?? .max, source.end - 1))
-        // With `--as-new`, the origin names the source queue and the sequence number is the entry's position, so a
-        // repeated move gives each write the same identity again.
-        newOrigin = asNew ? try RegionID("\(own.store).m\(source.row.number)") : nil
+        let last = try sourceScan.lastEntry(in: source, through: self.through)
+        identities = try MoveIdentities(source, in: own.store, last: last, to: target, asNew: asNew)
+        let (ages, changes) = try here.withSnapshot { (view) throws(HoldfastError) in
+            (try QueueAges(view, queue: source.row.number), view.retainedChanges())
+        }
+        let name = Self.name(target, in: other.store, asNew: asNew)
+        order = MoveOrder(
+            ages,
+            queue: source.row.number,
+            // A copy of a store has the same ID, but a clock and positions of its own.
+            in: try QueueMove.isOneStore(from.given, to.given) ? nil : own.store,
+            earlierRuns: changes.moves(outOf: source.row.number).filter { $0.target == name }.map(\.positions),
+            tracksSource: source.row.entries < target.row.entries + target.row.counters.dead
+        )
+        if let receipt = oppositeReceipt(changes), try there.fingerprint(at: receipt.through, of: targetRegion) == 0 {
+            finishedOpposite = receipt
+        }
+        try checkNoOppositeMove(changes)
+        let targetChanges = try there.withSnapshot { $0.retainedChanges() }
+        try identities.verify(targetChanges, against: region, in: here)
         if target.end > 1, source.row.entries > 0 { try readTarget(&targetScan) }
-        try classify()
+        try classify(targetChanges.departures[target.row.number])
     }
 
-    /// The name of the source queue in the target's receipt, which holds only for one choice of identities.
-    var sourceName: String { Self.name(ids.source, source) + (newOrigin == nil ? "" : " as new") }
     /// The name of the target queue in the source's history.
-    var targetName: String { "\(target.region) of store \(ids.target)" + (newOrigin == nil ? "" : ", as new writes") }
+    var targetName: String { Self.name(target, in: ids.target, asNew: asNew) }
 
-    private static func name(_ store: StoreID, _ queue: QueueReader) -> String { "\(store)/\(queue.row.number)" }
-
-    /// An entry's write as the target gets it.
-    func write(of entry: QueueEntry) -> OutstandingWrite {
-        var write = entry.write
-        if let newOrigin { (write.origin, write.incarnation, write.sequence) = (newOrigin, 0, entry.position) }
-        return write
+    private static func name(_ target: QueueReader, in store: StoreID, asNew: Bool) -> String {
+        "\(target.region) of store \(store)" + (asNew ? ", as new writes" : "")
     }
+
+    /// The number of entries that stay because their order is unknown.
+    var undecided: UInt64 { UInt64(staying.count) - heldBack }
 
     /// Whether the target has accepted a write with this identity, and no longer holds it.
     func hasLeftTarget(_ identity: WriteIdentity) -> Bool { seen.contains(identity) && !held.contains(identity) }
 
     /// Warns of the writes in the target whose keys could not be compared with the moved ones; nil if there are none.
     func orderWarning(hasOtherWriter: Bool = false) -> String? {
-        let hasLeft = target.row.entries < target.end - 1
-        guard hasLeft || hasOtherWriter else { return nil }
+        let hasLeft = target.row.entries + target.row.counters.dead < target.row.counters.accepted
+        guard policy != .force, tally.entries > 0, hasLeft || hasOtherWriter else { return nil }
         let queue = "the queue of '\(target.region)'"
         return (hasLeft ? "Writes have already left \(queue)." : "Writes were appended to \(queue) during the move.")
             + " If any is newer than a moved write of the same key, the older value will overwrite it, unless the "
             + "receiver compares times or clocks."
     }
 
-    func digest(dropsReplaced: Bool) throws -> PlanDigest {
-        let (queue, dropped) = (source.row.number, dropsReplaced ? replaced.tally.entries : 0)
-        let planned = tally.entries + (try here.removedEarlier([.move], queue: queue, through: through))
-        let queues = [UInt64(queue), ids.target.high, ids.target.low, UInt64(target.row.number)]
-        return PlanDigest(ids.source, queues + [through, planned, dropped, accepted.tally.entries])
+    /// The plan's digest, and whether an earlier run has begun to apply a plan for the same entries.
+    func digest() throws -> (digest: PlanDigest, hasBegun: Bool) {
+        func earlier(_ action: Removal.Action) throws -> UInt64? {
+            try here.removedEarlier(action, queue: source.row.number, through: through, target: targetName)
+        }
+        let (moved, deleted) = (try earlier(.move), try earlier(.drop) ?? 0)
+        let planned = tally.entries + UInt64(staying.count) + (moved ?? 0) + deleted
+        let queues = [UInt64(source.row.number), ids.target.high, ids.target.low, UInt64(target.row.number)]
+        let last = try here.fingerprint(at: lastKept ?? dropped.last ?? 0, of: source.region)
+        let facts = queues + [through, planned, dropped.tally.entries + deleted, last]
+        return (PlanDigest(ids.source, facts, details: [accepted.tally.entries, UInt64(staying.count)]), moved != nil)
     }
 
     /// Throws if the source has entries from an unfinished move out of the target.
     ///
     /// Each of the two moves would rely on the copy that the other one deletes.
     func checkNoOppositeMove(_ sourceChanges: RetainedChanges) throws(HoldfastError) {
-        let received = sourceChanges.moved(from: Self.name(ids.target, target), to: source.row.number)
-        guard newOrigin == nil, received >= target.head else { return }
+        guard let receipt = oppositeReceipt(sourceChanges), receipt != finishedOpposite else { return }
         throw HoldfastError(
             code: .illegalTransition,
             message: "A move in the opposite direction, from '\(target.region)' to '\(source.region)', is running or "
@@ -103,68 +135,89 @@ struct MovePlan {
         )
     }
 
+    private func oppositeReceipt(_ sourceChanges: RetainedChanges) -> MoveReceipt? {
+        let receipt = sourceChanges.receipt(from: MoveIdentities.name(ids.target, target), to: source.row.number)
+        return asNew || receipt?.through ?? 0 < target.head ? nil : receipt
+    }
+
     // MARK: Examining the queues
 
     private mutating func readTarget(_ targetScan: inout QueueScan) throws {
-        let (own, other) = (source.row.number, target.row.number)
-        seen = try there.withSnapshot { (view) throws(HoldfastError) in try view.acceptedIdentities(of: other) }
-        let known = try here.withSnapshot { (view) throws(HoldfastError) in try view.acceptedIdentities(of: own) }
-        // Keep the keys of only the shorter queue in memory.
-        let tracksSource = source.row.entries < target.row.entries
+        let queue = target.row.number
+        seen = try there.withSnapshot { (view) throws(HoldfastError) in try view.acceptedIdentities(of: queue) }
+        let ages = try there.withSnapshot { (view) throws(HoldfastError) in try QueueAges(view, queue: queue) }
         var scan = scan
         try scan.forEach(in: source, EntrySelection()) { entry in
-            if tracksSource { queued.look(for: entry.write.key) }
-            guard newOrigin == nil, seen.contains(entry.write.identity) else { return true }
-            shared.look(for: entry.write.key)
-            shared.note(entry.write.key, entry.write.identity, order: entry.position)
+            let identity = identities.write(of: entry).identity
+            order.noteSource(entry, acceptedAs: seen.contains(identity) ? identity : nil)
             return true
         }
+        order.finishSource()
         try targetScan.forEach(in: target, EntrySelection(), reports: false) { entry in
-            let (key, identity) = (entry.write.key, entry.write.identity)
-            held.insert(IdentityRange(identity))
-            guard identity.origin != newOrigin else { return true }
-            if !tracksSource { queued.look(for: key) }
-            // The time of a write that came from the source is that of its move, which says nothing about its age.
-            // Any other write of the same millisecond may be the newer one.
-            let isMoved = newOrigin == nil && known.contains(identity)
-            queued.note(key, identity, order: isMoved ? 0 : Self.order(entry) + 1)
+            noteHeld(entry.write, ages.age(of: entry.write, at: entry.position, enqueuedAt: entry.enqueuedAt))
             return true
         }
         try there.eachDeadLetter(target.region) { letter in
-            held.insert(IdentityRange(letter.write.identity))
+            // The ages do not cover a write that has arrived since, but the move then warns of another writer.
+            guard letter.position < target.end else { return false }
+            noteHeld(letter.write, ages.age(of: letter.write, at: letter.position, enqueuedAt: letter.enqueuedAt))
             return true
         }
         held.normalize()
     }
 
-    private static func order(_ entry: QueueEntry) -> UInt64 { UInt64(clamping: entry.enqueuedAt.milliseconds) }
+    private mutating func noteHeld(_ write: OutstandingWrite, _ age: WriteAge) {
+        held.insert(IdentityRange(write.identity))
+        order.noteTarget(write, age)
+    }
 
-    private mutating func classify() throws {
-        try checkNoOppositeMove(try here.withSnapshot { $0.retainedChanges() })
-        let changes = try there.withSnapshot { $0.retainedChanges() }
+    /// The keys of the source's dead letters, if either queue lets no write overtake a dead letter.
+    private func parkedKeys() throws -> Set<[UInt8]> {
+        let policies = try [(here, source), (there, target)].map { reader, queue in
+            try reader.withSnapshot { (view) throws(HoldfastError) in try view.replaySettings(queue.region).exhaustion }
+        }
+        var keys: Set<[UInt8]> = []
+        guard policies.contains(.parkKey) else { return keys }
+        try here.eachDeadLetter(source.region) { letter in
+            keys.insert(letter.write.key)
+            return true
+        }
+        return keys
+    }
+
+    /// `undelivered`: The writes that have left the target without being delivered.
+    private mutating func classify(_ undelivered: DepartureLog?) throws {
         // The identities in a damaged block are unknown, so a receipt proves no delivery once the target has lost one.
-        let received = target.row.counters.lost == 0 ? changes.moved(from: sourceName, to: target.row.number) : 0
-        let undelivered = changes.departures[target.row.number]
+        let received = target.row.counters.lost == 0 ? identities.receivedThrough : 0
+        let parkedKeys = try parkedKeys()
         var (scan, added) = (scan, Tally())
         try scan.forEach(in: source, EntrySelection(to: through)) { entry in
-            let (identity, bytes) = (write(of: entry).identity, entry.write.rawBytes)
+            let (position, key, bytes) = (entry.position, entry.write.key, entry.write.rawBytes)
+            let identity = identities.write(of: entry).identity
+            let (isNew, isParked) = (!seen.contains(identity), parkedKeys.contains(key))
+            let answer =
+                isParked ? .older : findings.add(isNew ? order.order(to: entry) : .older, for: key, at: position)
+            guard policy != .dropReplaced || answer != .newer else {
+                dropped.add(position, rawBytes: bytes)
+                tally.add(bytes)
+                return true
+            }
+            lastKept = position
+            guard !isParked, policy != .dropReplaced || answer != .unknown else {
+                staying.insert(position)
+                heldBack += isParked ? 1 : 0
+                return true
+            }
             tally.add(bytes)
-            if !seen.contains(identity) {
+            if isNew {
                 added.add(bytes)
-                if isReplaced(entry) { replaced.add(entry.position, rawBytes: bytes) }
-            } else if !held.contains(identity), entry.position > received || undelivered?.reason(of: identity) != nil {
-                accepted.add(entry.position, rawBytes: bytes)
+            } else if !held.contains(identity), position > received || undelivered?.reason(of: identity) != nil {
+                accepted.add(position, rawBytes: bytes)
             }
             return true
         }
         try scan.checkDamage(others: "unchanged")
         try checkRoom(for: added)
-    }
-
-    private func isReplaced(_ entry: QueueEntry) -> Bool {
-        let (key, identity) = (entry.write.key, entry.write.identity)
-        return shared.replaces(key, identity, order: entry.position, ranksIncarnations: false)
-            || queued.replaces(key, identity, order: Self.order(entry), ranksIncarnations: false)
     }
 
     /// Throws if the target may drop its oldest entries to make room for the `added` writes.
@@ -187,5 +240,16 @@ struct MovePlan {
                 + "let it reject writes.",
             next: "holdfast region limits \(shellQuoted(there.path)) --region \(target.region) --overflow reject"
         )
+    }
+}
+
+extension QueueScan {
+    fileprivate mutating func lastEntry(in queue: QueueReader, through position: UInt64) throws -> QueueEntry? {
+        var last: QueueEntry?
+        try forEach(in: queue, EntrySelection(to: position), reversed: true, reports: false) { entry in
+            last = entry
+            return false
+        }
+        return last
     }
 }

@@ -22,8 +22,12 @@ final class QueueMove {
     private var hasOtherWriter = false
     /// The number of entries that the target has dropped to make room, which ends the move.
     private var evicted: UInt64 = 0
-    /// Whether the target stores receipts, which a service of an earlier release does not.
-    private var storesReceipts = true
+    /// The entries that remain to be moved.
+    private var rest: EntrySelection
+    /// How many entries had been dropped or parked in the source when the current batch was read.
+    private var removedByOthers: UInt64 = 0
+    private var isBatchOutdated = false
+    private let append = RequeuedAppend()
     private var lastProgress = System.elapsedMilliseconds
 
     private static let (batchEntriesMax, batchBytesMax) = (16_384, 4 << 20)
@@ -31,6 +35,7 @@ final class QueueMove {
     init(_ plan: MovePlan, from: StoreAccess, to: StoreAccess, reason: String) {
         (self.plan, self.from, self.to) = (plan, from, to)
         (cause, nextPosition) = (LeadCause(by: "", reason: reason), plan.target.end)
+        rest = EntrySelection(to: plan.through)
     }
 
     /// Whether two paths lead to the same files, which a process can open only once.
@@ -49,46 +54,75 @@ final class QueueMove {
         return removed.warningFields(plan.source.region)
     }
 
-    func run(dropsReplaced: Bool) async throws {
+    func run() async throws {
         do {
-            if dropsReplaced, let first = plan.replaced.first, let last = plan.replaced.last {
-                try await plan.replaced.remove(intent(.drop, first...last), from: from, ifEpoch: nil, &dropped)
-            }
-            var rest = EntrySelection(to: plan.through)
-            while case let batch = try await readBatch(rest), let last = batch.last {
-                lastProgress = System.elapsedMilliseconds
-                try await batch.forEachFittingPart(waitForRoom: waitForRoom, move)
-                guard evicted == 0 else {
-                    let message = "The target has dropped \(evicted) of its oldest entries; 'holdfast lost' lists them."
-                    throw HoldfastError(code: .full, message: message, region: plan.target.region)
-                }
-                rest.from = last.position + 1
-            }
+            guard plan.tally.entries > 0 else { return try await carryResyncMark() }
+            // From now on, the source tells whoever removes one of these entries that it may arrive nevertheless.
+            _ = try await from.remove(RemovalStep(intent(.move), [], isSelective: !plan.staying.isEmpty))
+            try await plan.dropped.remove(intent(.drop), from: from, ifEpoch: nil, &dropped)
+            while case let batch = try await readBatch(), !batch.isEmpty { try await move(batch: batch) }
+            // A limit can have dropped entries from the source meanwhile.
+            try await carryResyncMark()
         } catch {
             throw failure(for: error)
         }
     }
 
-    private func intent(_ action: Removal.Action, _ positions: ClosedRange<UInt64>) -> Removal.Intent {
-        let (source, target) = (plan.source, action == .move ? plan.targetName : "")
-        return Removal.Intent(
+    /// Moves a batch, or a part of it if it becomes outdated while the target is full.
+    private func move(batch: [QueueEntry]) async throws(HoldfastError) {
+        lastProgress = System.elapsedMilliseconds
+        do throws(HoldfastError) {
+            try await batch.forEachFittingPart(waitForRoom: waitForRoom, move)
+        } catch {
+            guard isBatchOutdated else { throw error }
+        }
+        guard evicted > 0 else { return }
+        let message = "The target has dropped \(evicted) of its oldest entries; 'holdfast lost' lists them."
+        throw HoldfastError(code: .full, message: message, region: plan.target.region)
+    }
+
+    /// Marks the target if the source is marked, because the moved writes are then incomplete.
+    private func carryResyncMark() async throws(HoldfastError) {
+        guard try await from.statistics(of: plan.source.region).needsResync,
+            try await !to.statistics(of: plan.target.region).needsResync
+        else { return }
+        do throws(HoldfastError) {
+            try await to.execute(.markResync(plan.target.region))
+        } catch {
+            var error = error
+            error.message = "'\(plan.source.region)' needs a resync, and the target cannot be marked. " + error.message
+            throw error
+        }
+    }
+
+    private func intent(_ action: Removal.Action) -> Removal.Intent {
+        Removal.Intent(
             action,
-            source.region,
-            queue: source.row.number,
-            positions: positions,
-            target: target,
+            plan.source.region,
+            queue: plan.source.row.number,
+            positions: plan.source.head...plan.through,
+            target: plan.targetName,
             cause: cause
         )
     }
 
-    private func readBatch(_ selection: EntrySelection) async throws -> [QueueEntry] {
+    private func countRemovedByOthers() async throws(HoldfastError) -> UInt64 {
+        let queue = try await from.statistics(of: plan.source.region)
+        return queue.dropped &+ queue.dead &+ queue.retried
+    }
+
+    private func readBatch() async throws -> [QueueEntry] {
         // A replica's files can still have entries that were dropped a moment ago.
         _ = try await from.answer(ControlMessage("look"))
-        var (scan, entries, bytes) = (plan.scan, [QueueEntry](), 0)
-        try scan.forEach(in: plan.source, selection, reports: false) { entry in
+        (removedByOthers, isBatchOutdated) = (try await countRemovedByOthers(), false)
+        var (scan, entries, bytes, sources) = (plan.scan, [QueueEntry](), 0, [Requeue.Source]())
+        try scan.forEach(in: plan.source, rest, reports: false) { entry in
+            guard !plan.staying.contains(entry.position) else { return true }
             entries.append(entry)
+            sources.extend(by: plan.order.provenance(of: entry))
             bytes += entry.write.rawBytes
             return entries.count < Self.batchEntriesMax && bytes < Self.batchBytesMax
+                && sources.count < RemovalStep.rangesMax && entry.position != plan.identities.receivedThrough
         }
         try scan.checkDamage(others: "unchanged")
         return entries
@@ -96,31 +130,42 @@ final class QueueMove {
 
     /// Gives the target's service up to `--wait` to deliver some of its full queue.
     private func waitForRoom() async -> Bool {
-        guard !to.isOwn, System.elapsedMilliseconds - lastProgress < WaitOption.milliseconds else { return false }
-        return (try? await Task.sleep(for: .milliseconds(20))) != nil
+        guard !to.isOwn, System.elapsedMilliseconds - lastProgress < WaitOption.milliseconds,
+            (try? await Task.sleep(for: .milliseconds(20))) != nil, let removed = try? await countRemovedByOthers()
+        else { return false }
+        isBatchOutdated = removed != removedByOthers
+        return !isBatchOutdated
     }
 
     private func move(_ entries: ArraySlice<QueueEntry>) async throws(HoldfastError) {
-        guard evicted == 0, let first = entries.first?.position, let last = entries.last?.position else { return }
-        let writes = entries.map(plan.write).filter { !plan.hasLeftTarget($0.identity) }
-        let added = writes.isEmpty ? 0 : try await append(writes, through: last)
+        guard evicted == 0, let first = entries.first, let last = entries.last else { return }
+        var (writes, requeue) = ([OutstandingWrite](), Requeue(receipt: plan.identities.receipt(through: last)))
+        for entry in entries {
+            let write = plan.identities.write(of: entry)
+            guard !plan.hasLeftTarget(write.identity) else { continue }
+            writes.append(write)
+            requeue.sources.extend(by: plan.order.provenance(of: entry))
+        }
+        let added = writes.isEmpty ? 0 : try await store(writes, requeue)
         guard evicted == 0 else { return }
         if added < entries.count {
             // Both moves store their receipts before this check, so at least one of them notices the other.
             try plan.checkNoOppositeMove(try await from.read { $0.retainedChanges() })
         }
-        moved.add(try await from.remove(RemovalStep(intent(.move, plan.source.head...plan.through), [first...last])))
+        if moved.count == 0 { try await carryResyncMark() }
+        let isSelective = !plan.staying.isEmpty
+        let positions =
+            isSelective ? entries.reduce(into: []) { $0.extend(by: $1.position) } : [first.position...last.position]
+        moved.add(try await from.remove(RemovalStep(intent(.move), positions, isSelective: isSelective)))
         duplicates += UInt64(entries.count - added)
-        lastProgress = System.elapsedMilliseconds
+        (rest.from, lastProgress) = (last.position + 1, System.elapsedMilliseconds)
         StoreProgress.note(.remove, moved.count + dropped.count, of: plan.tally.entries)
     }
 
     /// Appends to the target, and returns the number of writes that were new to it.
-    private func append(_ writes: [OutstandingWrite], through last: UInt64) async throws(HoldfastError) -> Int {
-        let moved: JSONFields = ["queue": plan.target.row.number, "source": plan.sourceName, "through": last]
-        let members: JSONFields = ["regions": [plan.target.region], "moved": storesReceipts ? moved : nil]
+    private func store(_ writes: [OutstandingWrite], _ requeue: Requeue) async throws(HoldfastError) -> Int {
         do throws(HoldfastError) {
-            let response = try await to.answer(ControlMessage("append", members, .writes(writes)))
+            let response = try await append.send(writes, ["regions": [plan.target.region]], requeue, to: to)
             guard case .appended(let receipts) = try FailoverOutcome(response), let receipt = receipts.first else {
                 throw FailoverOutcome.wrong
             }
@@ -129,9 +174,7 @@ final class QueueMove {
             evicted += receipt.dropped
             return receipt.positions.count
         } catch {
-            guard error.code == .unknownCommand, storesReceipts else { throw error.at(StoreLocation(to.path).store) }
-            storesReceipts = false
-            return try await append(writes, through: last)
+            throw error.at(StoreLocation(to.path).store)
         }
     }
 

@@ -44,8 +44,8 @@ struct RemovalOptions: ParsableArguments {
         var selection = try filter.selection(at: scan.now)
         let found = try find(selection, queue, &scan)
         let (id, number, last) = (try reader.superblock().store, queue.row.number, found.last ?? 0)
-        let planned = found.tally.entries + (try reader.removedEarlier([action], queue: number, through: last))
-        let digest = PlanDigest(id, [UInt64(number), last, planned])
+        let planned = found.tally.entries + (try reader.removedEarlier(action, queue: number, through: last) ?? 0)
+        let digest = PlanDigest(id, [UInt64(number), last, planned, try reader.fingerprint(at: last, of: region)])
         guard yes else {
             // End the suggested command at the last match, so that it spares entries that are appended later.
             if selection.positions.isEmpty, last > 0 { selection.to = last }

@@ -75,15 +75,16 @@ extension StoreAccess {
 }
 
 extension StoreReader {
-    /// The number of entries that earlier runs of the same command have removed from a queue.
+    /// The number of entries that earlier runs of the same command have removed from a queue; nil if it has not run.
     ///
     /// A plan's digest adds them to the entries that remain, so that it still matches after an interruption.
-    func removedEarlier(_ actions: [Removal.Action], queue: UInt32, through last: UInt64) throws(HoldfastError)
-        -> UInt64
+    func removedEarlier(_ action: Removal.Action, queue: UInt32, through last: UInt64, target: String = "")
+        throws(HoldfastError) -> UInt64?
     {
-        try withSnapshot { $0.retainedChanges().removals }
-            .filter { $0.intent.queue == queue && actions.contains($0.intent.action) }
-            .filter { $0.intent.positions.upperBound == last }.reduce(0) { $0 &+ $1.entries }
+        let runs = try withSnapshot { $0.retainedChanges().removals }
+            .filter { $0.intent.queue == queue && $0.intent.action == action && $0.intent.target == target }
+            .filter { $0.intent.positions.upperBound == last }
+        return runs.isEmpty ? nil : runs.reduce(0) { $0 &+ $1.entries }
     }
 }
 

@@ -16,12 +16,13 @@ extension FailoverCommand {
         case heartbeat, observe, demoteAndPromote, switchover, readmit, pause, resume, clearResync, append, acknowledge
         case drain, setLimits, setTotalLimits, setReplaySettings, park, retryDead, dropDead, raiseVersion, setAttempts
         case replacePrimary, take, dropExcess, configureWithLease, setLease, closing, wal, appendFromOutbox
-        case withContext, remove, appendMoved
+        case withContext, remove, appendMoved, appendRequeued, removeSelected, markResync
     }
 
     /// Whether commands of this kind queue writes.
     static func isAppend(kind: UInt8) -> Bool {
         kind == Kind.append.rawValue || kind == Kind.appendFromOutbox.rawValue || kind == Kind.appendMoved.rawValue
+            || kind == Kind.appendRequeued.rawValue
     }
 
     /// The number that identifies this kind of command in a ``CommandEnvelope``.
@@ -34,7 +35,9 @@ extension FailoverCommand {
             case .closing: .closing
             case .wal: .wal
             case .withContext: .withContext
-            case .remove: .remove
+            case .remove(let step): step.isSelective ? .removeSelected : .remove
+            case .appendRequeued: .appendRequeued
+            case .markResync: .markResync
             case .appendMoved: .appendMoved
             case .appendFromOutbox: .appendFromOutbox
             case .heartbeat: .heartbeat
@@ -94,7 +97,12 @@ extension FailoverCommand {
         case .appendFromOutbox(let regions, let frames):
             bytes.append(regions: regions)
             bytes.append(frames: frames)
-        case .heartbeat(let region), .clearResync(let region), .dropExcess(let region): bytes.append(region: region)
+        case .appendRequeued(let regions, let frames, let requeue):
+            bytes.append(regions: regions)
+            bytes.append(frames: frames)
+            bytes += requeue.encoded()
+        case .heartbeat(let region), .clearResync(let region), .markResync(let region), .dropExcess(let region):
+            bytes.append(region: region)
         case .observe(let silences):
             bytes.append(bigEndian: UInt16(silences.count))
             for silence in silences {
@@ -214,7 +222,9 @@ extension FailoverCommand {
             return .appendMoved(try reader.region("region"), try reader.frames(), try MoveReceipt(&reader))
         case .wal: return .wal(try WALCommand(&reader))
         case .withContext: return try withContext(&reader)
-        case .remove: return try remove(&reader)
+        case .remove, .removeSelected: return try remove(&reader, isSelective: kind == .removeSelected)
+        case .appendRequeued: return .appendRequeued(try reader.regions(), try reader.frames(), try Requeue(&reader))
+        case .markResync: return .markResync(try reader.region("region"))
         case .acknowledge: return try acknowledge(&reader)
         case .drain:
             return .drain(try reader.region("region"), max: try reader.number(UInt32.self, "most entries"))
@@ -270,8 +280,8 @@ extension FailoverCommand {
         return .withContext(try decode(kind, &reader), context)
     }
 
-    private static func remove(_ reader: inout ByteReader) throws(FormatError) -> Self {
-        var step = RemovalStep(try Removal.Intent(&reader), [])
+    private static func remove(_ reader: inout ByteReader, isSelective: Bool) throws(FormatError) -> Self {
+        var step = RemovalStep(try Removal.Intent(&reader), [], isSelective: isSelective)
         for _ in 0..<(try reader.length("ranges", limit: reader.remaining / 16)) {
             step.positions.append(try reader.range())
         }

@@ -23,13 +23,14 @@ extension Route {
         .post(
             "/dlq/retry",
             .operate,
-            "Requeues dead letters. Fails if the queue has newer writes to the same keys.",
+            "Requeues dead letters. Fails if the queue has writes to the same keys that are newer, or may be.",
             [.region] + selection + [
-                Parameter("dropReplaced", .flag, "Discard the dead letters whose key has a newer write."),
+                Parameter("dropReplaced", .flag, "Discard the dead letters whose key certainly has a newer write."),
                 Parameter("force", .flag, "Retry dead letters even if their key has a newer write."), .epoch,
             ],
             returns: .json([
-                "region": .region, "retried": .count, "dropped?": .count, "orderWarning?": .text, "dead": .count,
+                "region": .region, "retried": .count, "dropped?": .count, "undecided?": .count, "orderWarning?": .text,
+                "dead": .count,
             ])
         ) { api, request in .json(try await DeadLetterRequest(api, request).retry()) },
         .post(
@@ -88,16 +89,13 @@ private struct DeadLetterRequest {
         let (drops, isForced) = (try query.flag("dropReplaced"), try query.flag("force"))
         guard !drops || !isForced else { throw BadRequest("Give only one of 'dropReplaced' and 'force'.") }
         let (store, target, context) = (try await checkedStore(), try api.backend.requireTarget(), try query.context())
-        let outcome = try await GuardedRetry(region, selection, isForced ? .retry : drops ? .drop : .refuse).run(store)
-        {
-            (command) async throws(HoldfastError) in try await target.perform(command, if: context)
+        let retry = GuardedRetry(region, selection, OrderPolicy(dropReplaced: drops, force: isForced))
+        let outcome = try await retry.run(store) { (command) async throws(HoldfastError) in
+            try await target.perform(command, if: context)
         }
         switch outcome {
-        case .done(let retried, let dropped, let warning):
-            return try await answer(
-                ["retried": retried, "dropped": drops ? dropped : nil, "orderWarning": warning],
-                store
-            )
+        case .done(let result):
+            return try await answer(JSONFields([("retried", result.retried.json)] + result.members), store)
         case .refused(let refusal): throw BadRequest(refusal.message(region), 409, refusal.code)
         }
     }

@@ -1,34 +1,58 @@
 internal import Platform
+package import RegionFailover
 
-/// Tracks how far each queue has been read for delivery, so that a removal can say which entries may still arrive.
+/// Tracks how far each queue has been handed out, so that a removal can say which entries may still arrive.
 ///
 /// A pause does not settle that question. A batch can be in flight, and a receiver can apply one whose send has timed
 /// out, or whose acknowledgement was lost in a crash.
 package final class SentPositions: Sendable {
     private struct State {
-        var through: [UInt32: UInt64] = [:]
+        /// The last position of each queue that this process has returned to a consumer, and the queue's region.
+        var read: [UInt32: (through: UInt64, region: RegionID)] = [:]
+        /// The last position of each queue that a move has announced.
+        var moved: [UInt32: UInt64] = [:]
         var runningReads = 0
     }
 
-    private let state: Lock<State>
+    private let ends: [UInt32: UInt64]
+    private let state = Lock(State())
 
     /// `ends`: The last position of each queue at the opening, up to which an earlier process may have sent it.
-    init(ends: [UInt32: UInt64]) { state = Lock(State(through: ends)) }
+    init(ends: [UInt32: UInt64]) { self.ends = ends }
 
-    func beginRead() { state.withLock { $0.runningReads += 1 } }
+    package func beginRead() { state.withLock { $0.runningReads += 1 } }
 
-    /// Ends a read that has returned the entries of a queue up to a position; nil if it returned none.
-    func endRead(_ last: (queue: UInt32, position: UInt64)?) {
+    /// Ends a read that has returned the entries of a region's queue up to a position; nil if it returned none.
+    package func endRead(of region: RegionID, _ last: (queue: UInt32, position: UInt64)?) {
         state.withLock { state in
             state.runningReads -= 1
-            if let last { state.through[last.queue] = max(state.through[last.queue] ?? 0, last.position) }
+            guard let last, last.position > state.read[last.queue]?.through ?? 0 else { return }
+            state.read[last.queue] = (last.position, region)
+        }
+    }
+
+    /// Records that a move is about to copy the entries of a queue up to a position.
+    package func beginMove(of queue: UInt32, through position: UInt64) {
+        state.withLock { $0.moved[queue] = max($0.moved[queue] ?? 0, position) }
+    }
+
+    /// A position beyond which no move has copied an entry of the queue since the opening.
+    package func moved(from queue: UInt32) -> UInt64 { state.withLock { $0.moved[queue] ?? 0 } }
+
+    /// The last positions that this process has returned from a region's `queue`, and from its earlier queues.
+    package func read(from queue: UInt32, of region: RegionID) -> (current: UInt64, earlier: UInt64) {
+        state.withLock { state in
+            let earlier = state.read.filter { $0.key != queue && $0.value.region == region }
+            return (state.read[queue]?.through ?? 0, earlier.map(\.value.through).max() ?? 0)
         }
     }
 
     /// A position beyond which no read that began before this call has returned an entry of the queue.
     package func through(of queue: UInt32) async -> UInt64 {
         for _ in 0..<100 {
-            if let last = state.withLock({ $0.runningReads == 0 ? $0.through[queue, default: 0] : nil }) { return last }
+            if let last = state.withLock({ $0.runningReads == 0 ? $0.read[queue]?.through ?? 0 : nil }) {
+                return max(last, ends[queue] ?? 0)
+            }
             try? await Task.sleep(for: .milliseconds(1))
         }
         return .max

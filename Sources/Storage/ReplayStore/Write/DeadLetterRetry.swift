@@ -47,6 +47,7 @@ extension RowReader where Self: ~Copyable {
 struct DeadLetterRetry: Sendable {
     let queue: UInt32
     let positions: [UInt64]
+    private let identities: [WriteIdentity]
     let frames: [PreparedFrame]
     let now: Timestamp
     let isLast: Bool
@@ -64,6 +65,7 @@ struct DeadLetterRetry: Sendable {
         positions = chosen.rows.map(\.position)
         isLast = chosen.isLast
         let writes = chosen.rows.map(\.row.entry.write)
+        identities = writes.map(\.identity)
         let bytes = writes.reduce(0) { $0 + $1.rawBytes }
         frames = PreparedFrame.frames(of: writes, rawBytes: bytes, enqueuedAt: now, codec: codec, level: level)
         let runs = 1 + zip(positions, positions.dropFirst()).count { $0 + 1 != $1 }
@@ -73,6 +75,11 @@ struct DeadLetterRetry: Sendable {
             freedBytes: bytes / 2,
             copiedBytes: runs * SpaceNeed.leafBytes
         )
+    }
+
+    /// The provenance of each dead letter, which it keeps at its new position.
+    func sources(_ log: RequeueLog) -> [Provenance?] {
+        zip(identities, positions).map { WriteAge($0, at: $1, of: queue, time: nil, log).place }
     }
 
     /// The number of bytes that the requeued dead letters will occupy as stored blocks.

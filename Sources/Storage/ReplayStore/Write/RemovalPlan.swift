@@ -39,7 +39,7 @@ struct RemovalPlan {
 }
 
 extension RowReader where Self: ~Copyable {
-    /// Plans a `drop` or `park` step, and compresses the entries that remain of each affected block at `level`.
+    /// Plans a step that leaves gaps, and compresses the entries that remain of each affected block at `level`.
     ///
     /// Replicas can compress differently. That is harmless, because neither their digests nor their limits depend on
     /// stored sizes.

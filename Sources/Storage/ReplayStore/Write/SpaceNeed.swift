@@ -24,7 +24,7 @@ package struct SpaceNeed: Sendable {
 extension ReplayStore {
     /// The space that a removal step needs; none if its transaction will refuse it.
     package func spaceNeed(of step: RemovalStep) async throws(HoldfastError) -> SpaceNeed {
-        guard step.isValid, step.intent.action != .move else { return SpaceNeed() }
+        guard step.isValid, !step.advancesHead else { return SpaceNeed() }
         let (codec, level, intent) = (codec, options.compressionLevel, step.intent)
         return try await read { (view) throws(HoldfastError) in
             guard let row = try view.regionRow(intent.region), let plan = try? view.plan(step, row, codec, level: level)

@@ -53,6 +53,8 @@ package final class StoreCore {
     /// The latest changes of the acting primary, of regions' states and of the configuration, which are kept longer
     /// than the history.
     var changesKept = RetainedChanges()
+    /// Whether the ``RequeueLog`` differs from its row; this can last from the opening until the first change.
+    var requeuesChanged = false
     /// The error for an append that would store new writes while the disk is full; nil if the disk has space.
     var spaceRefusal: HoldfastError?
     /// Whether the previous process closed the store cleanly, as opposed to crashing.
@@ -319,6 +321,8 @@ package final class StoreCore {
         for (region, row) in try view.regionRows() { queues[region] = QueueState(region, row) }
         (nextEvent, historyCount) = try view.historyState()
         changesKept = view.retainedChanges()
+        let rows = queues.values.map(\.row)
+        requeuesChanged = changesKept.requeues.reconcile(with: changesKept.requeueTrace(rows), rows)
         let epoch = try view.controllerRow(Key.controller(ControllerRows.Name.epoch.rawValue))
         self.epoch =
             try epoch.map { fields throws(HoldfastError) in

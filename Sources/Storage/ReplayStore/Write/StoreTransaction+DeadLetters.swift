@@ -202,9 +202,11 @@ extension StoreTransaction {
         for position in retry.positions { guard try row(Key.number(position), in: table) != nil else { return nil } }
         let count = UInt64(retry.positions.count)
         try checkRoom(for: retry, in: queue)
-        let accepted = queue.row.counters.accepted
+        let (accepted, first) = (queue.row.counters.accepted, queue.row.nextPosition)
         for frame in retry.frames { try store(frame, skipping: nil, in: queue) }
         for position in retry.positions { try delete(Key.number(position), in: table) }
+        let sources = retry.sources(core.changesKept.requeues)
+        try logRequeues(from: sources, at: first, of: queue)
         logDepartures(from: queue) { log in
             for position in retry.positions { log.add(positions: position...position, .retried) }
         }

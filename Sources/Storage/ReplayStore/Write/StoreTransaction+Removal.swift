@@ -17,19 +17,21 @@ package struct RemovalStep: Sendable, Hashable {
 
     package var intent: Removal.Intent
     /// The positions to remove, in ascending order; those without an entry are ignored, so a step can be repeated.
-    ///
-    /// If the action is `move`, all entries from the head up to the last of these positions are removed.
     package var positions: [ClosedRange<UInt64>]
+    /// Whether a move removes only these positions, rather than all entries from the head up to the last of them.
+    package var isSelective: Bool
 
-    package init(_ intent: Removal.Intent, _ positions: [ClosedRange<UInt64>]) {
-        (self.intent, self.positions) = (intent, positions)
+    package init(_ intent: Removal.Intent, _ positions: [ClosedRange<UInt64>], isSelective: Bool = false) {
+        (self.intent, self.positions, self.isSelective) = (intent, positions, isSelective)
     }
+
+    var advancesHead: Bool { intent.action == .move && !isSelective }
 
     var isValid: Bool {
         let isAscending = zip(positions, positions.dropFirst()).allSatisfy { $0.upperBound < $1.lowerBound }
         let count = positions.reduce(0) { $0 + min($1.upperBound - $1.lowerBound, Self.positionsMax) + 1 }
         return isAscending && positions.count <= Self.rangesMax
-            && (intent.action == .move || count <= Self.positionsMax)
+            && (advancesHead || count <= Self.positionsMax)
     }
 }
 
@@ -49,8 +51,8 @@ extension StoreTransaction {
         let queue = try queue(intent.region)
         try storeSingles(queue)
         if let last = step.positions.last { try checkQueued(last.upperBound, queue, "Nothing was removed.") }
-        let count = intent.action == .move ? try move(step, queue, now: now) : try cut(step, queue, now: now)
-        // A move step without positions is recorded too, because the tool of release 1.0.0 resumes a move from it.
+        let count = step.advancesHead ? try move(step, queue, now: now) : try cut(step, queue, now: now)
+        // A move announces itself with a step without positions, so that step is recorded too.
         guard count > 0 || step.positions.isEmpty && intent.action == .move else { return 0 }
         core.changesKept.add(Removal(intent, at: now, nextEvent: core.nextEvent, entries: count))
         core.keptChanged = true
@@ -58,18 +60,6 @@ extension StoreTransaction {
         _ = try noteEmpty(queue, now: now)
         FaultPoint.reach(.removal)
         return count
-    }
-
-    /// Queues the writes that a move has taken from another queue, and stores the receipt for them.
-    package mutating func append(_ call: AppendCall, moved receipt: MoveReceipt) throws(HoldfastError)
-        -> [AppendReceipt]
-    {
-        for region in call.regions { try checkQueue(receipt.queue, of: region) }
-        let receipts = try append(call)
-        core.changesKept.add(receipt)
-        core.keptChanged = true
-        touch()
-        return receipts
     }
 
     private mutating func move(_ step: RemovalStep, _ queue: QueueState, now: Timestamp) throws(HoldfastError) -> UInt64
@@ -86,13 +76,12 @@ extension StoreTransaction {
     {
         let cut = try plan(step, queue)
         guard !cut.entries.isEmpty else { return 0 }
-        let (parks, count) = (step.intent.action == .park, UInt64(cut.entries.count))
+        let (action, count) = (step.intent.action, UInt64(cut.entries.count))
         try replaceBlocks(cut, of: queue)
         for gap in cut.gaps {
             let (first, last) = (gap.positions.lowerBound, gap.positions.upperBound)
-            let reason: LostRow.Reason = parks ? .parked : .deleted
             let row = LostRow(
-                reason: reason,
+                reason: action == .park ? .parked : action == .move ? .moved : .deleted,
                 at: now,
                 entries: last - first + 1,
                 rawBytes: gap.rawBytes,
@@ -103,21 +92,26 @@ extension StoreTransaction {
                 key: Key.lost(queue.region, queue: queue.row.number, first: first, last: last),
                 in: .lost
             )
+            if row.features & ~core.superblock.incompatibleFeatures != 0 {
+                core.superblock.incompatibleFeatures |= row.features
+                core.superblockChanged = true
+            }
         }
-        if parks {
+        if action == .park {
             try park(cut.entries, of: queue, by: step.intent.cause, now: now)
             queue.tally.parked += count
+            queue.row.counters.add(count, .dead)
         } else {
-            logDepartures(from: queue) { log in for entry in cut.entries { log.add(entry.write.identity, .deleted) } }
-            queue.tally.dropped += count
+            let reason: DepartureLog.Reason = action == .move ? .moved : .deleted
+            logDepartures(from: queue) { log in
+                for entry in cut.entries { log.add(entry.write.identity, reason) }
+                for gap in cut.gaps where reason == .moved { log.add(positions: gap.positions, reason) }
+            }
+            if action == .move { queue.tally.drained += count } else { queue.tally.dropped += count }
+            queue.row.counters.add(count, .undelivered(reason))
         }
-        queue.row.counters.add(count, parks ? .dead : .undelivered(.deleted))
         queue.row.entries -= min(queue.row.entries, count)
         queue.row.rawBytes -= min(queue.row.rawBytes, cut.rawBytes)
-        if core.superblock.incompatibleFeatures & Superblock.removalFeature == 0 {
-            core.superblock.incompatibleFeatures |= Superblock.removalFeature
-            core.superblockChanged = true
-        }
         // If the head entry was removed, advance the head past the gap to the next queued entry.
         if cut.entries[0].position == queue.row.headPosition {
             queue.row.attempts = 0

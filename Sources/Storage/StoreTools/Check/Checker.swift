@@ -108,7 +108,7 @@ struct Checker {
             case .dropped, .expired, .discarded, .deleted:
                 ledger[place.queue, default: Departures()].dropped &+= row.entries
             case .damaged, .missing: ledger[place.queue, default: Departures()].lost &+= row.entries
-            case .removed, .parked: break
+            case .removed, .parked, .moved: break
             }
             ledger[place.queue, default: Departures()].ranges.append((place.first, place.last, row))
             checkPlace(place, row.reason, queues[place.queue], view.superblock.nextQueue)
@@ -219,7 +219,7 @@ struct Checker {
             note("positions", .regions, message, region: region)
         }
         guard row.needsResync else { return }
-        for range in noted.ranges where range.row.reason != .removed && range.row.reason != .parked {
+        for range in noted.ranges where ![.removed, .parked, .moved].contains(range.row.reason) {
             note(
                 "lost",
                 .lost,

@@ -124,7 +124,7 @@ struct SalvagedRows {
         }
         let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
         new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
-        if lost.values.contains(where: \.row.isRemoval) { new.incompatibleFeatures |= Superblock.removalFeature }
+        for found in lost.values { new.incompatibleFeatures |= found.row.features }
         return new
     }
 

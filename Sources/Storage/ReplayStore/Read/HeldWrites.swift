@@ -1,0 +1,149 @@
+private import Bytes
+package import RegionFailover
+package import ReplayFormat
+package import Zstd
+
+/// The position, key and age of an entry or a dead letter, without its value.
+package struct HeldWrite: Sendable {
+    package let position: UInt64
+    package let key: [UInt8]
+    package let age: WriteAge
+}
+
+/// Determines the ages of the entries and dead letters that one queue had at the time of a read.
+package struct QueueAges: Sendable {
+    private let queue: UInt32
+    private let log: RequeueLog
+    private let hasOrderedTimes: Bool
+
+    package init(_ view: borrowing StoreView, queue: UInt32) throws(HoldfastError) {
+        let (kept, rows) = (view.retainedChanges(), try view.regionRows().map(\.1))
+        var log = kept.requeues
+        _ = log.reconcile(with: kept.requeueTrace(rows), rows)
+        (self.queue, self.log, hasOrderedTimes) = (queue, log, view.superblock.clock?.isSetBack != true)
+    }
+
+    package func age(of write: OutstandingWrite, at position: UInt64, enqueuedAt: Timestamp) -> WriteAge {
+        WriteAge(write.identity, at: position, of: queue, time: hasOrderedTimes ? enqueuedAt : nil, log)
+    }
+
+    fileprivate func held(_ write: OutstandingWrite, at position: UInt64, enqueuedAt: Timestamp) -> HeldWrite {
+        HeldWrite(position: position, key: write.key, age: age(of: write, at: position, enqueuedAt: enqueuedAt))
+    }
+}
+
+extension QueueEntry {
+    /// A hash that tells this entry from one that got the same position after a rollback, or in a copy of the store.
+    package var fingerprint: UInt64 {
+        var chain = Chain(.zero)
+        chain.add(write, enqueuedAt: enqueuedAt)
+        return chain.digest.low
+    }
+}
+
+extension StoreView {
+    /// The queued entry or the dead letter at a position; nil if there is none, or if it is damaged.
+    package func heldEntry(at position: UInt64, of row: RegionRow, _ codec: FrameCodec) throws(HoldfastError)
+        -> QueueEntry?
+    {
+        var found: QueueEntry?
+        try forEachBlock(of: row, overlapping: [position...position]) { (block) throws(HoldfastError) in
+            found = found ?? (try? block.verified().entries(codec))?.first { $0.position == position }
+        }
+        guard found == nil, let fields = try self.row(Key.number(position), in: .dead(row.number)),
+            let letter = try? DeadRow(decoding: fields.span).entry
+        else { return found }
+        return QueueEntry(position: position, enqueuedAt: letter.enqueuedAt, write: letter.write)
+    }
+}
+
+extension StoreReading {
+    /// Finds the selected dead letters that a retry would put behind a newer write of their key, or might.
+    ///
+    /// This function reads the whole queue, in short transactions.
+    package func orderOfLetters(
+        of region: RegionID,
+        _ selection: DeadLetterSelection
+    ) async throws(HoldfastError) -> OrderFindings {
+        var (newer, findings) = (NewerWrites(), OrderFindings())
+        try await eachLetter(of: region, selection) { newer.look(for: $0.key) }
+        guard newer.hasKeys else { return findings }
+        try await eachQueued(for: region) { newer.note($0.key, $0.age) }
+        try await eachLetter(of: region, selection) { letter in
+            findings.add(newer.order(letter.key, to: letter.age), for: letter.key, at: letter.position)
+            // A write that was retried and rejected again comes after the newer dead letters of its key.
+            newer.note(letter.key, letter.age)
+        }
+        return findings
+    }
+
+    private func eachLetter(
+        of region: RegionID,
+        _ selection: DeadLetterSelection,
+        _ body: (HeldWrite) -> Void
+    ) async throws(HoldfastError) {
+        try await inSteps(body) { (view, start, step) throws(HoldfastError) in
+            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
+            let ages = try QueueAges(view, queue: row.number)
+            try view.deadLetters(of: region, from: start) { (letter) throws(HoldfastError) in
+                guard step.bytes < view.readBytes else { return step.stop(at: letter.position) }
+                step.bytes += letter.write.rawBytes
+                if selection.matches(letter.position, letter.write) {
+                    step.writes.append(ages.held(letter.write, at: letter.position, enqueuedAt: letter.enqueuedAt))
+                }
+                return true
+            }
+        }
+    }
+
+    /// Calls `body` with each queued write, except for those in damaged blocks.
+    package func eachQueued(for region: RegionID, _ body: (HeldWrite) -> Void) async throws(HoldfastError) {
+        let codec = codec
+        try await inSteps(body) { (view, start, step) throws(HoldfastError) in
+            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
+            let ages = try QueueAges(view, queue: row.number)
+            let first = try view.blockStart(of: row.number, at: start)
+            let head = max(row.headPosition, start)
+            try view.forEachBlock(of: row.number, from: first) { (block) throws(HoldfastError) in
+                guard step.bytes < view.readBytes else { return step.stop(at: try block.position()) }
+                step.bytes += Int(block.storedBytes)
+                for entry in (try? block.verified().entries(codec)) ?? [] where entry.position >= head {
+                    step.writes.append(ages.held(entry.write, at: entry.position, enqueuedAt: entry.enqueuedAt))
+                }
+                return true
+            }
+        }
+    }
+
+    /// Calls `read` in a series of short transactions, each resuming where the last one stopped, and passes the writes
+    /// that it collects to `body`.
+    private func inSteps(
+        _ body: (HeldWrite) -> Void,
+        _ read: @escaping @Sendable (borrowing StoreView, UInt64, inout Step) throws(HoldfastError) -> Void
+    ) async throws(HoldfastError) {
+        var next: UInt64? = 0
+        while let start = next {
+            let step = try await self.read { (view) throws(HoldfastError) in
+                var step = Step()
+                try read(view, start, &step)
+                return step
+            }
+            for write in step.writes { body(write) }
+            next = step.next
+        }
+    }
+}
+
+/// The writes that one read transaction of a longer scan has collected, and the number of bytes that it has read.
+private struct Step: Sendable {
+    var writes: [HeldWrite] = []
+    var bytes = 0
+    /// The queue position at which the next transaction resumes the scan; nil if the scan is complete.
+    private(set) var next: UInt64?
+
+    /// Records that the next transaction must resume at `position`, and returns false to end the current scan.
+    mutating func stop(at position: UInt64) -> Bool {
+        next = position
+        return false
+    }
+}
