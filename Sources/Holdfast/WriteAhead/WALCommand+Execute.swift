@@ -14,6 +14,9 @@ extension WALCommand {
         guard var wal = try transaction.wal() else {
             guard case .start(let nonce) = self else { throw .noWAL }
             if let (region, queue) = try transaction.firstBacklog(now: now) { throw .undelivered(queue, of: region) }
+            // The reset would clear the mark, although the log cannot supply writes from before its start.
+            let marked = try transaction.summaries(now: now).filter(\.value.needsResync).keys.min()
+            if let marked, version >= FailoverCommand.requeueVersion { throw .lacksWrites(marked) }
             return .events(try transaction.reset(WALState(store: transaction.storeID), nonce: nonce, now: now))
         }
         switch self {

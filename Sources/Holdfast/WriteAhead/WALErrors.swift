@@ -70,6 +70,15 @@ extension HoldfastError {
         return error
     }
 
+    static func lacksWrites(_ region: RegionID) -> Self {
+        Self(
+            code: .replayPending,
+            message: "Write-ahead replication cannot start, because region '\(region)' lacks earlier writes. Nothing "
+                + "was changed. Copy the data to it, and run 'holdfast region clear-resync STORE --region \(region)'.",
+            region: region
+        )
+    }
+
     static func resetting(awaiting regions: [RegionID]) -> Self {
         let names = regions.map(\.rawValue).joined(separator: ", ")
         return Self(
