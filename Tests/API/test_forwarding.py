@@ -39,6 +39,18 @@ class ForwardingTest(ProgramTest):
                 until(lambda received=receiver.received: len(received) >= 5)
                 self.assertEqual([key for key, _ in receiver.received], [f"k{n}" for n in range(1, 6)])
 
+    def test_moved_writes_do_not_return_as_duplicates(self) -> None:
+        hub, (edge, proxy) = self.configured(self.local(name="hub")), self.forwarder("edge")
+        proxy.upstream = hub.port
+        hub.post("/append?region=eu", writes(range(1, 6)))
+        export = hub.get("/batches?region=eu").text
+        tool("move", hub.url, "--region", "eu", "--to-store", edge.url, "--yes").check_returncode()
+        self.assert_keeps_writes(edge, "loop")
+        # A forwarder that does not send Holdfast-Via is recognised by the positions in its batch.
+        self.assertEqual(hub.ask("POST", "/append?region=eu", export).status, 508)
+        tool("move", edge.url, "--region", "eu", "--to-store", hub.url, "--as-new", "--yes").check_returncode()
+        self.assertEqual((hub.queue("eu")["entries"], edge.queue("eu")["entries"]), (5, 0))
+
     def test_a_loop_that_closes_after_its_nodes_were_checked_loses_nothing(self) -> None:
         (a, from_a), (b, from_b) = self.forwarder("a"), self.forwarder("b")
         # Each direction works once while the other one is down.

@@ -7,7 +7,8 @@ private import Platform
 /// That queue would ignore them as duplicates, and the sender would delete the last copy as delivered. A delivery
 /// names its queue in `Holdfast-Via`, which reveals a direct loop. To find a longer one, the node adds its own queue to
 /// that path, and sends it to its own receiver in a probe. Each node on the way does the same. Nothing is stored, so
-/// the check works on every replica, and after restarts and changes of address.
+/// the check works on every replica, and after restarts and changes of address. A move can close a loop too, by handing
+/// writes to a queue that forwards them to their source.
 final class LoopDetector: Sendable {
     /// The number of queues after which a probe is no longer forwarded.
     private static let pathLengthMax = 16
@@ -40,6 +41,23 @@ final class LoopDetector: Sendable {
             try await check(path, receipt.region, backend, usesCache: false)
         }
         return receipts
+    }
+
+    /// Throws if a move has taken any of the delivered `writes` that a queue has ignored as duplicates, or may be about to.
+    func checkNotMoved(_ writes: [OutstandingWrite], _ receipt: AppendReceipt, of backend: any Backend) async throws {
+        guard !receipt.duplicates.isEmpty else { return }
+        let (region, duplicates) = (receipt.region, receipt.duplicates.map { writes[$0].identity })
+        let isMoved = try await backend.requireTarget().store.read { (view) throws(HoldfastError) in
+            guard let row = try view.regionRow(region) else { return false }
+            let kept = view.retainedChanges()
+            return kept.moves(outOf: row.number).contains { $0.positions.upperBound >= row.headPosition }
+                || duplicates.contains { kept.departures[row.number]?.reason(of: $0) == .moved }
+        }
+        guard isMoved else { return }
+        throw Self.refusal(
+            "This node's queue of '\(region)' has had these writes, and a move has taken them or is unfinished, so the "
+                + "sender may have the last copy. Deliver them elsewhere, or return them by a move with --as-new"
+        )
     }
 
     /// Throws if the path from `sender` to this node's queue of `region` has a loop, or leads into one.
