@@ -2,6 +2,7 @@
 
 import multiprocessing
 import pickle
+import shutil
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -120,6 +121,20 @@ class ClientTest(ProgramTest):
         self.client.append("eu", holdfast.put("new", "v"))
         self.assertFalse(old.acknowledge())
         self.assertEqual([(each.position, each.key) for each in self.client.read("eu")], [(1, b"new")])
+
+    def test_a_batch_from_before_a_rollback_acknowledges_no_new_write(self) -> None:
+        self.node.stop()
+        copy = shutil.copytree(self.node.directory, self.directory / "copy")
+        self.node.start()
+        self.client.append("eu", WRITE)
+        old = self.client.read("eu")
+        self.node.stop()
+        shutil.rmtree(self.node.directory)
+        copy.rename(self.node.directory)
+        self.node.start()
+        self.client.append("eu", holdfast.put("new", "v"))
+        self.assertFalse(old.acknowledge())
+        self.assertTrue(self.client.read("eu").acknowledge())
 
     def test_tls_with_a_client_certificate_and_a_token(self) -> None:
         signed = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"

@@ -74,13 +74,30 @@ package final class ControlSession: Sendable {
             let (command, rowBytes) = try request.read { (members) throws(JSONError) in
                 (try FailoverCommand(request.kind, members), try members.optional("rowBytes", [UInt32].self) ?? [])
             }
+            if case .acknowledge(let region, let through, let batch, let epoch) = command {
+                let outcome = try await target.acknowledge(
+                    region,
+                    through: through,
+                    last: try request.read(Self.identity),
+                    of: batch,
+                    ifEpoch: epoch
+                )
+                return ControlMessage("ok", outcome.members)
+            }
             let puts = rowBytes.map { min(Int($0), 2 * OutstandingWrite.valueSizeMax) }
-            // The commands for "ack" and "readmit" contain the expected epoch themselves, and need no context for it.
-            // Replicas therefore check it atomically in every command version.
-            let context =
-                ["ack", "readmit"].contains(request.kind) ? FailoverCommand.Context() : try Self.context(request)
+            // The command for "readmit" contains the expected epoch itself, and needs no context for it. Replicas
+            // therefore check it atomically in every command version.
+            let context = request.kind == "readmit" ? FailoverCommand.Context() : try Self.context(request)
             return ControlMessage("ok", try await target.perform(command, if: context, adding: puts).members)
         }
+    }
+
+    private static func identity(_ members: JSONFields) throws(JSONError) -> WriteIdentity? {
+        guard let text = try members.optional("identity", String.self) else { return nil }
+        guard let identity = WriteIdentity(text: text) else {
+            throw JSONError("\"identity\" is not ORIGIN/INCARNATION/SEQUENCE")
+        }
+        return identity
     }
 
     private static func context(_ request: ControlMessage) throws(HoldfastError) -> FailoverCommand.Context {

@@ -1,5 +1,6 @@
 import ArgumentParser
 import Holdfast
+import TextFormats
 
 struct Ack: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
@@ -7,6 +8,9 @@ struct Ack: AsyncParsableCommand {
         abstract: "Acknowledge a region's entries up to a position, and remove them from its queue.",
         discussion: """
             The change is durable when the command ends. Acknowledging a position again changes nothing.
+
+            After a region was removed and added again, or a store was rolled back, a position can hold another write \
+            than the one that you read. With --identity, the command then changes nothing.
 
             Example:
               holdfast ack ./store --region eu-west-1 --through 256
@@ -18,13 +22,21 @@ struct Ack: AsyncParsableCommand {
     var region: RegionID
     @Option(help: "The last position that the region has received.")
     var through: UInt64
+    @Option(
+        help: ArgumentHelp("The write that was read at that position.", valueName: "origin/incarnation/sequence"),
+        transform: { text in
+            guard let identity = WriteIdentity(text: text) else { throw ValidationError("Write it like us/1/256.") }
+            return identity
+        }
+    )
+    var identity: WriteIdentity?
     @OptionGroup var epoch: EpochOption
     @OptionGroup var format: FormatOption
 
     func run() async throws {
         let receipt = try await argument.withStore { store in
-            try await store.execute(.acknowledge(region, through: through, batch: nil, ifEpoch: epoch.ifEpoch))
-                .acknowledged
+            let command = FailoverCommand.acknowledge(region, through: through, batch: nil, ifEpoch: epoch.ifEpoch)
+            return try await store.execute(command, ["identity": identity?.text]).acknowledged
         }
         let gone = Field("goneBefore", receipt.goneBefore, as: "already dropped or lost")
         try format.forObject.print([
