@@ -1,0 +1,205 @@
+"""No command deletes or reorders a write on a guess, and no command loses a fact that a later one needs."""
+
+import json
+import pathlib
+import shutil
+import subprocess
+
+from harness import DEPLOYMENT, PROGRAMS, tool, until, writes
+from test_queue_edits import EU, EditTest, append, must, planned, queued, refusal
+
+
+def puts(*pairs: str, origin: str = "") -> str:
+    """A write for each `key=value`, numbered by the store unless there is an origin."""
+    rows = [dict(zip(("key", "value"), pair.split("="), strict=True)) for pair in pairs]
+    for sequence, row in enumerate(rows if origin else [], 1):
+        row |= {"origin": origin, "incarnation": 1, "sequence": sequence}
+    return "\n".join(map(json.dumps, rows))
+
+
+def values(store: object, region: str = "eu") -> str:
+    return " ".join(queued(store, region, "value"))
+
+
+def unfinished(*words: object) -> tuple[dict[str, int], str]:
+    """The result and the error code of a command that does only a part of its work."""
+    outcome = tool(*words, "--format", "json")
+    assert outcome.returncode == 1, outcome
+    return json.loads(outcome.stdout), json.loads(outcome.stderr)["error"]["code"]
+
+
+def roll_back(store: pathlib.Path, copy: pathlib.Path) -> None:
+    shutil.rmtree(store)
+    shutil.copytree(copy, store)
+
+
+class OrderTest(EditTest):
+    def test_a_move_leaves_the_undecided_writes_and_takes_the_others(self) -> None:
+        source, target = self.store("source", puts("a=1", "k=2", "b=3", "k=4", "c=5")), self.store("t", puts("k=0"))
+        move = ["move", source, *EU, "--to-store", target]
+        self.assertEqual(refusal(*move)["code"], "orderUnknown")
+        result, code = unfinished(*planned(*move, "--drop-replaced"))
+        self.assertEqual((result["moved"], result["dropped"], result["undecided"], code), (3, 0, 2, "orderUnknown"))
+        self.assertEqual((values(source), values(target)), ("2 4", "0 1 3 5"))
+        self.assertEqual(refusal("get", source, *EU, "--position", 3)["fate"], "moved")
+        for command in ["compact", "recover"]:
+            must(command, source, "--to", self.directory / command)
+            must("check", self.directory / command, "--level", "deep")
+        must(*move, "--force", "--yes")
+        self.assertEqual((values(source), values(target)), ("", "0 1 3 5 2 4"))
+        must("check", source, "--level", "deep")
+
+    def test_a_retried_write_keeps_its_age_through_a_restore(self) -> None:
+        store = self.store("store", puts("k=old", origin="us"))
+        append(store, puts("k=middle", origin="eu"))
+        append(store, puts("k=new"))
+        must("park", store, *EU, "--all", "--yes")
+        must("dlq", "retry", store, *EU, "--position", 2)
+        must("backup", store, "--to", backup := self.directory / "backup")
+        must("restore", backup, "--to", store := self.directory / "restored", "--yes")
+        must("dlq", "retry", store, *EU, "--position", 3)
+        self.assertEqual(must("dlq", "retry", store, *EU, "--all", "--drop-replaced")["dropped"], 1)
+        self.assertEqual(values(store), "middle new")
+
+    def test_an_appended_export_is_not_taken_for_a_new_write(self) -> None:
+        node = self.replica()
+        node.post("/configure", DEPLOYMENT)
+        other = self.store("other", puts("a=old", "b=old"))
+        first, second = tool("drain", other, *EU).stdout.splitlines()
+        node.post("/append?region=eu", puts("a=new", "b=new", "c=new"))
+        must("park", node.url, *EU, "--all", "--yes")
+        append(node.url, first)
+        node.post("/append?region=eu", second)
+        result = node.post("/dlq/retry?region=eu&all=true&dropReplaced=true").json
+        self.assertEqual((result["retried"], result["dropped"], result["undecided"]), (1, 0, 2))
+
+    def test_append_as_new_checks_the_whole_file_first(self) -> None:
+        store, file = self.store("store", writes([1, 2, 3])), self.directory / "drained"
+        file.write_text(tool("drain", store, *EU).stdout)
+        append(store, writes([4], "k3"))
+        command = ["append", store, file, *EU, "--as-new", "--batch", 1]
+        error = refusal(*command)
+        self.assertEqual((error["code"], error["line"], queued(store)), ("replaced", 3, [4]))
+        must(*command, "--force")
+        self.assertEqual(queued(store, field="key"), ["k3", "k1", "k2", "k3"])
+
+    def test_under_park_key_a_move_lets_no_write_overtake_a_dead_letter(self) -> None:
+        store = self.store("store", puts("k=open", "k=deposit", "a=other"))
+        must("region", "replay", store, *EU, "--attempts-max", 1, "--exhausted", "parkKey")
+        must("park", store, *EU, "--position", 1, "--yes")
+        result, code = unfinished("move", store, *EU, "--to-region", "ap", "--force", "--yes")
+        self.assertEqual((result["heldBack"], code), (1, "partOfKey"))
+        self.assertEqual((values(store), values(store, "ap")), ("deposit", "other"))
+
+
+class ProgressTest(EditTest):
+    def test_a_move_that_stops_at_a_limit_can_be_repeated(self) -> None:
+        for flag in ["--drop-replaced", "--as-new"]:
+            with self.subTest(flag):
+                # After the retry, the queue's order is not that of the writes' ages.
+                store = self.store(flag[2:], puts(*[f"k={n}" for n in range(6)], "z=old"))
+                must("park", store, *EU, "--position", 1, "--yes")
+                must("dlq", "retry", store, *EU, "--all", "--force")
+                append(store, puts("z=new" if flag == "--drop-replaced" else "y=new"), "ap")
+                move = planned("move", store, *EU, "--to-region", "ap", flag)
+                for limit in 3, 6:
+                    must("region", "limits", store, "--region", "ap", "--entries", limit)
+                    self.assertEqual(refusal(*move)["code"], "full")
+                must("region", "limits", store, "--region", "ap", "--none")
+                self.assertEqual([tool(*move).returncode for _ in range(2)], [0, 0])
+                self.assertEqual(values(store, "ap").replace("old ", ""), "new 1 2 3 4 5 0")
+
+    def test_a_retry_passes_over_a_key_that_does_not_fit(self) -> None:
+        store = self.store("store", puts("big=1", "a=2", "big=3", "b=4", "big=5", "a=6", "big=7"))
+        must("region", "replay", store, *EU, "--attempts-max", 1, "--exhausted", "parkKey")
+        must("park", store, *EU, "--all", "--yes")
+        must("region", "limits", store, *EU, "--entries", 3)
+        self.assertEqual(refusal("dlq", "retry", store, *EU, "--all")["code"], "full")
+        self.assertEqual(values(store), "2 4 6")
+
+
+class RollbackTest(EditTest):
+    def test_new_identities_and_receipts_do_not_match_the_writes_of_another_history(self) -> None:
+        edge, hub = self.store("edge", puts("a=1")), self.store("hub")
+        copy = shutil.copytree(edge, self.directory / "copy")
+        for value in "early", "late":
+            append(edge, puts(f"k={value}"))
+            must("move", edge, *EU, "--to-store", hub, "--as-new", "--yes")
+            self.assertEqual(values(hub), f"1 {value}")
+            tool("drain", hub, *EU).check_returncode()
+            roll_back(edge, copy)
+
+    def test_assigned_numbers_are_not_used_again(self) -> None:
+        store = self.store("store", puts("k=1"))
+        copy = shutil.copytree(store, self.directory / "copy")
+        append(store, puts("k=2"))
+        lost = queued(store)[-1]
+        roll_back(store, copy)
+        append(store, puts("k=3"))
+        self.assertGreater(queued(store)[-1], lost)
+
+    def test_a_plan_does_not_match_other_writes_at_the_same_positions(self) -> None:
+        store = self.store("store")
+        copy = shutil.copytree(store, self.directory / "copy")
+        commands = [
+            "drop S --region eu --all",
+            "dlq drop S --region eu --all",
+            "move S --region eu --to-region ap",
+            "region remove S --region eu",
+            "region limits S --region eu --entries 1 --overflow dropOldest",
+        ]
+
+        def fill(value: str) -> None:
+            roll_back(store, copy)
+            append(store, writes([1, 2, 3], value=value))
+            must("park", store, *EU, "--position", 1, "--yes")
+
+        fill("a")
+        plans = [planned(*command.replace("S", str(store)).split()) for command in commands]
+        fill("b")
+        self.assertEqual([refusal(*plan)["code"] for plan in plans], ["planChanged"] * len(commands))
+
+
+class LastingFactsTest(EditTest):
+    def test_a_late_acknowledgement_removes_no_unread_write(self) -> None:
+        for start in self.local, self.replica:
+            node = start()
+            node.post("/configure", DEPLOYMENT)
+            node.post("/append?region=eu", writes([1, 2]))
+            node.get("/batches?region=eu")
+            must("region", "remove", node.url, *EU, "--yes")
+            must("region", "add", node.url, *EU)
+            node.post("/append?region=eu", writes([3, 4, 5]))
+            late = "/acknowledge?region=eu&through=2"
+            self.assertEqual([node.ask("POST", late + more).status for more in ("", "&identity=us/1/2")], [409, 409])
+            self.assertEqual(refusal("ack", node.url, *EU, "--through", 2)["code"], "staleToken")
+            node.get("/batches?region=eu")
+            self.assertEqual(node.post(late).json["remaining"], 1)
+            self.assertEqual(must("ack", node.url, *EU, "--through", 3, "--identity", "us/1/5")["remaining"], 0)
+            node.stop()
+
+    def test_the_resync_mark_follows_a_move_and_prevents_the_log(self) -> None:
+        store, node = self.store("store"), self.replica()
+        node.post("/configure", DEPLOYMENT)
+        must("region", "limits", store, *EU, "--entries", 1, "--overflow", "dropOldest")
+        for number in 1, 2:
+            append(store, writes([number]))
+        self.assertTrue(must("move", store, *EU, "--to-store", node.url, "--yes")["needsResync"])
+        node.post("/acknowledge?region=eu&through=1")
+        self.assertIn("clear-resync STORE --region eu", node.post("/link", "wal-start {}").text)
+        node.post("/clear-resync?region=eu")
+        self.assertRegex(node.post("/link", "wal-start {}").text, "^ok")
+
+    def test_a_drop_warns_of_entries_that_a_consumer_or_a_waiting_move_has_read(self) -> None:
+        node = self.local()
+        node.post("/configure", DEPLOYMENT)
+        node.post("/append?region=eu", writes(range(1, 10)))
+        node.get("/batches?region=eu&from=2&max=1")
+        self.assertIn("warning", node.post("/remove?region=eu&position=2").json)
+        node.post("/limits?region=ap", {"entries": 2})
+        command = [PROGRAMS / "holdfast", "move", node.url, *EU, "--to-region", "ap", "--wait", "1min", "--yes"]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as move:
+            until(lambda: node.queue("eu")["entries"] == 6)
+            self.assertIn("warning", node.post("/remove?region=eu&position=9").json)
+            node.post("/limits?region=ap", {"entries": None})
+        self.assertEqual((move.returncode, queued(node.url, "ap")[:7]), (0, [1, 3, 4, 5, 6, 7, 8]))
