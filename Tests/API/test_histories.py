@@ -1,10 +1,10 @@
-"""A few fixed operator histories. Tests/Histories/run plays any number of them."""
+"""A sample of operator histories. Tests/Histories/run plays any number of them."""
 
 import subprocess
 import sys
 import unittest
 
-from harness import ROOT, ProgramTest
+from harness import ROOT, SEED, ProgramTest
 
 sys.path.append(str(ROOT / "Tests/Histories"))
 
@@ -12,9 +12,13 @@ from actions import ACTIONS
 from entries import Arrival, Queue, Write
 from history import Outcome
 from inventory import UNCHANGING, routes, subcommands
-from oracle import Oracle, Requeue
+from oracle import Deletion, Oracle, Requeue
 
 OLD, NEW = Write(1, "a", "put", 8), Write(2, "a", "put", 8)
+
+
+def sample(count: int) -> range:
+    return range(SEED * 100 + 100, SEED * 100 + 100 + count)
 
 
 class HistoryTest(ProgramTest):
@@ -32,10 +36,10 @@ class HistoryTest(ProgramTest):
         self.assertEqual(UNCHANGING - commands, set())
 
     def test_a_local_node_keeps_its_promises(self) -> None:
-        self.play("local", [8, 11, 14, 21, 24, 35, 47, 55])
+        self.play("local", [8, *sample(6)])
 
     def test_replicas_keep_their_promises(self) -> None:
-        self.play("replicas", [1, 15, 39, 49])
+        self.play("replicas", sample(2))
 
 
 class OracleTest(unittest.TestCase):
@@ -47,8 +51,9 @@ class OracleTest(unittest.TestCase):
         self.account = self.oracle.accounts["eu"]
         self.account.offered, self.account.owed = {OLD, NEW}, {OLD, NEW}
 
-    def violations(self, *arrived: Write) -> list[str]:
-        self.oracle.audit({"eu": Queue()}, {"eu": [Arrival(write, time=2) for write in arrived]}, lambda _: [])
+    def violations(self, *arrived: Write, queue: Queue | None = None) -> list[str]:
+        arrivals = [Arrival(write, time=9, sent_at=8) for write in arrived]
+        self.oracle.audit({"eu": queue or Queue()}, {"eu": arrivals}, lambda _: [])
         return list(self.outcome.violations)
 
     def test_a_repeated_delivery_is_allowed(self) -> None:
@@ -63,9 +68,29 @@ class OracleTest(unittest.TestCase):
         self.assertEqual(self.violations(OLD, NEW), ["a write arrives that was refused or never sent"])
 
     def test_the_arrival_of_a_deleted_write_is_found(self) -> None:
-        self.account.notices.deleted[OLD] = 1, "drop"
+        self.account.notices.deleted[OLD] = Deletion(1, "drop", has_warned=True)
         self.assertEqual(self.violations(OLD, NEW), ["a write arrives that drop reported as deleted"])
 
     def test_an_old_value_is_found_even_if_the_new_one_arrives_again(self) -> None:
         self.account.notices.requeues.append(Requeue("retry", "eu", has_warned=False))
-        self.assertEqual(self.violations(NEW, OLD, NEW), ["retry takes a key back without a warning"])
+        self.assertEqual(self.violations(NEW, OLD, NEW), ["retry takes a key back"])
+
+    def test_a_warning_excuses_a_newer_write_that_had_left_the_queue(self) -> None:
+        self.account.notices.requeues.append(Requeue("retry", "eu", has_warned=True))
+        self.assertEqual(self.violations(NEW, OLD), [])
+
+    def test_a_warning_does_not_excuse_a_newer_write_that_was_queued(self) -> None:
+        self.account.queue = Queue({2: NEW}, {1: OLD})
+        self.account.notices.requeues.append(Requeue("retry", "eu", has_warned=True))
+        self.assertEqual(self.violations(queue=Queue({2: NEW, 3: OLD})), [])
+        self.oracle.end_step()
+        self.assertEqual(self.violations(NEW, OLD), ["retry takes a key back"])
+
+    def test_only_the_older_write_may_be_dropped_as_replaced(self) -> None:
+        self.account.notices.replaced_count = 1
+        self.assertEqual(self.violations(OLD), ["a write is dropped as replaced, but none is newer"])
+
+    def test_a_mark_that_nobody_has_cleared_is_missed(self) -> None:
+        self.oracle.check_mark("eu", is_marked=True, has_log=False)
+        self.oracle.check_mark("eu", is_marked=False, has_log=True)
+        self.assertEqual(list(self.outcome.violations), ["a resync mark disappears"])

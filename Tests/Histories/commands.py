@@ -64,6 +64,11 @@ class Result:
         counts = [row[name] for row in self.rows for name in EFFECT_FIELDS & row.keys()]
         return self.is_ok and (any(counts) or not counts)
 
+    @property
+    def warns_of_order(self) -> bool:
+        """Whether the user must expect old values. A command that was interrupted had no chance to say so."""
+        return self.says(r"orderWarning|older values? will overwrite") or not self.is_certain
+
     def count(self, *names: str) -> int:
         """The sum of those of the named fields that are present."""
         return sum(self.fields.get(name, 0) for name in names)

@@ -15,7 +15,7 @@ CLOCK_PREFIX = b"holdfast-wal:"
 class Database:
     """Its content is the list of the writes that it has applied. The tag of an entry is the number of its write."""
 
-    def __init__(self, on_apply: Callable[[Write], None]) -> None:
+    def __init__(self, on_apply: Callable[[Row], None]) -> None:
         self.deployment, self.log = 0, 0
         self.writes: list[Write] = []
         self._on_apply = on_apply
@@ -55,5 +55,5 @@ class Database:
         tag, parent = struct.unpack_from(">QQ", base64.b64decode(entry["clockBase64"]), len(CLOCK_PREFIX))
         if self.position == {"index": entry["sequence"] - 1, "tag": parent}:
             self.writes.append(Write.decode(entry))
-            self._on_apply(self.writes[-1])
+            self._on_apply(entry)
         return self._has({"index": entry["sequence"], "tag": tag})

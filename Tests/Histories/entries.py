@@ -10,29 +10,40 @@ KEYS = ["a", "b", "c", "d", "e"]
 
 
 class Write(NamedTuple):
-    """Writes are numbered in the order of their appends. The value holds the number, so it survives a new identity."""
+    """The number is the write's true age. The value holds it, so it survives a new identity."""
 
     number: int
     key: str
     kind: str
     size: int
+    # The application that has numbered the write; empty if the store has.
+    origin: str = "x"
 
     @classmethod
     def decode(cls, row: Row) -> Self:
-        value = base64.b64decode(row["valueBase64"])
-        return cls(int(value.rstrip(b".")), row["key"], row["kind"], len(value))
+        value = base64.b64decode(row["valueBase64"]).decode()
+        number, origin = value.rstrip(".").split(":")
+        return cls(int(number), row["key"], row["kind"], len(value), origin)
 
     def encode(self) -> Row:
-        identity = {"origin": "app", "incarnation": 1, "sequence": self.number}
-        return identity | {"key": self.key, "kind": self.kind, "value": str(self.number).ljust(self.size, ".")}
+        identity = {"origin": self.origin, "incarnation": 1, "sequence": self.number} if self.origin else {}
+        value = f"{self.number}:{self.origin}".ljust(self.size, ".")
+        return identity | {"key": self.key, "kind": self.kind, "value": value}
 
     def __repr__(self) -> str:
-        return f"{self.key}={self.number}"
+        return f"{self.key}={self.number}{self.origin}"
+
+
+def identity_of(row: Row) -> str:
+    return f"{row['origin']}/{row['incarnation']}/{row['sequence']}"
 
 
 class Arrival(NamedTuple):
     write: Write
     time: float
+    # When the receiver got the request, which it may have applied much later.
+    sent_at: float = 0
+    identity: str = ""
 
 
 @dataclasses.dataclass

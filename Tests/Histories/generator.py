@@ -12,7 +12,8 @@ from history import History, Step, Twist
 
 # A write-ahead store refuses most edits, so that topic is among the rare ones.
 TOPIC_WEIGHTS = {topic: 2 for topic in Topic if topic != Topic.BASICS}
-TOPIC_WEIGHTS |= {Topic.EDITS: 3, Topic.LETTERS: 3, Topic.SETTINGS: 1, Topic.MAINTENANCE: 1, Topic.WRITE_AHEAD: 1}
+TOPIC_WEIGHTS |= {Topic.EDITS: 3, Topic.LETTERS: 3, Topic.MOVES: 3}
+TOPIC_WEIGHTS |= {Topic.CONSUMERS: 1, Topic.SETTINGS: 1, Topic.MAINTENANCE: 1, Topic.WRITE_AHEAD: 1}
 
 
 def generate(setup: str, seed: int, length: int) -> History:

@@ -57,6 +57,9 @@ class Outcome:
     violations: dict[str, int] = dataclasses.field(default_factory=dict)
     runs: dict[str, int] = dataclasses.field(default_factory=collections.Counter)
     effects: dict[str, int] = dataclasses.field(default_factory=collections.Counter)
+    # How often each of the oracle's checks had something to examine, and how often it accepted an exception.
+    checked: dict[str, int] = dataclasses.field(default_factory=collections.Counter)
+    excused: dict[str, int] = dataclasses.field(default_factory=collections.Counter)
 
     def note(self, text: str) -> None:
         self.trace.append("  " + " ".join(text.split()))

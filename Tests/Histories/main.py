@@ -57,6 +57,8 @@ class Campaign:
         self._played = 0
         self._runs: collections.Counter[str] = collections.Counter()
         self._effects: collections.Counter[str] = collections.Counter()
+        self._checked: collections.Counter[str] = collections.Counter()
+        self._excused: collections.Counter[str] = collections.Counter()
         self.failing_seeds: dict[str, list[int]] = {}
 
     def run(self) -> None:
@@ -69,6 +71,9 @@ class Campaign:
         print(f"\n{'command':<32}{'runs':>8}{'with effect':>14}")
         for name in sorted(name for name, action in ACTIONS.items() if action.is_command):
             print(f"{name:<32}{self._runs[name]:>8}{self._effects[name]:>14}")
+        print(f"\n{'check':<32}{'runs':>8}{'excused':>14}")
+        for name in sorted(self._checked):
+            print(f"{name:<32}{self._checked[name]:>8}{self._excused[name]:>14}")
         failed = set(itertools.chain(*self.failing_seeds.values()))
         print(f"\n{len(failed)} of {self._played} histories failed.")
         for kind, seeds in self.failing_seeds.items():
@@ -88,6 +93,8 @@ class Campaign:
                 self._played += 1
                 self._runs.update(outcome.runs)
                 self._effects.update(outcome.effects)
+                self._checked.update(outcome.checked)
+                self._excused.update(outcome.excused)
                 new_kinds = [kind for kind in outcome.violations if kind not in self.failing_seeds]
                 for kind in outcome.violations:
                     self.failing_seeds.setdefault(kind, []).append(history.seed)

@@ -9,7 +9,7 @@ import time
 
 from commands import Row, parse_rows
 from database import Database
-from entries import Arrival, Write
+from entries import Arrival, Write, identity_of
 
 
 class Mode(enum.StrEnum):
@@ -38,8 +38,8 @@ class Receiver(http.server.ThreadingHTTPServer):
             self.mode, self.rejected_keys = mode, rejected_keys
             self.changed.notify_all()
 
-    def apply(self, write: Write) -> None:
-        self.arrivals.append(Arrival(write, time.monotonic()))
+    def apply(self, row: Row, sent_at: float = 0) -> None:
+        self.arrivals.append(Arrival(Write.decode(row), time.monotonic(), sent_at, identity_of(row)))
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):
@@ -52,6 +52,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             super().handle()
 
     def do_POST(self) -> None:
+        self.sent_at = time.monotonic()
         body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
         with self.server.changed:
             status, answer = self._receive(body)
@@ -85,6 +86,6 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
     def _commit(self, stream: str, rows: list[Row]) -> None:
         for row in rows:
-            self.server.apply(Write.decode(row))
+            self.server.apply(row, self.sent_at)
             self.server.streams[stream] = max(self.server.streams.get(stream, 0), row["position"])
         self.server.changed.notify_all()

@@ -5,10 +5,10 @@ import os
 import random
 import re
 import threading
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from commands import Row, Subcommand, parse_rows
-from deployment import REGIONS, SPARE, Deployment
+from deployment import REGIONS, SPARE, Deployment, wait_for
 from entries import Queue, Write
 from harness import tool
 from history import History, Outcome
@@ -28,23 +28,36 @@ class Move(NamedTuple):
     has_warned: bool
 
 
+class Copy(NamedTuple):
+    """A copy of a stopped store's directory, such as a snapshot of its disk."""
+
+    store: str
+    path: str
+    writes: dict[str, set[Write]]
+
+
 class World:
     def __init__(self, history: History, outcome: Outcome, dice: random.Random) -> None:
         self.outcome, self.oracle = outcome, Oracle(outcome)
         self.deployment = Deployment(outcome, history.has_small_disks)
         # Most steps work on one region, so that they meet.
         self.favourite = dice.choice(["eu", "ap"])
+        # The empty origin stands for appends without identities.
+        self.origins = dice.choice([["x"], [""], ["x", "y"], ["x", "y", ""]])
         self.write_numbers = itertools.count(1)
         # The application sends one append at a time, so that the order of its writes is defined.
         self.writer = threading.Lock()
         self.appends: list[tuple[list[str], list[Write]]] = []
         self.backups: list[Backup] = []
+        self.copies: list[Copy] = []
+        self.exports: list[tuple[str, list[Row]]] = []
+        self.late_acknowledgements: list[Row] = []
         self.failed_moves: list[Move] = []
         self.readers: list[Subcommand] = []
         self.has_log, self.has_limits = False, False
         # Whether a command of this step has an unknown outcome, and so may still take effect during the next one.
         self.is_unsettled = False
-        self._queues: dict[str, tuple[object, Queue]] = {}
+        self._queues: dict[str, tuple[Any, Queue]] = {}
 
     def state(self) -> Row:
         return parse_rows(self.deployment.get("/state"))[0]
@@ -72,13 +85,30 @@ class World:
         known_version, queue = self._queues.get(region, (None, Queue()))
         if known_version != version:
             # The replay turns entries into dead letters meanwhile, so only this order of reads misses none.
-            entries = self._list(f"/batches?region={region}", row["next"])
-            queue = Queue(entries, self._list(f"/dlq?region={region}&values=base64", row["next"]), row["next"])
+            is_same = (
+                known_version is not None and known_version[1] == version[1] and queue.next_position == row["next"]
+            )
+            entries = {n: write for n, write in queue.entries.items() if is_same and n >= row["head"]}
+            if len(entries) != row["entries"]:
+                entries = self._entries(region, row["next"])
+            queue = Queue(entries, self._letters(region, row["next"]), row["next"])
             self._queues[region] = version, queue
         return queue
 
-    def _list(self, path: str, end: int) -> dict[int, Write]:
-        found, start = {}, 1
+    def _entries(self, region: str, end: int) -> dict[int, Write]:
+        """`GET /batches` would be faster, but the node would count the entries as handed out."""
+        command = ["records", self.deployment.nodes[0].url, "--region", region, "--to", end - 1, "--values", "base64"]
+        attempts = []
+
+        def succeeds() -> bool:
+            attempts.append(tool(*command))
+            return attempts[-1].returncode == 0 or region not in self.regions()
+
+        wait_for("holdfast records keeps failing", succeeds, lambda: attempts[-1].stderr)
+        return {row["position"]: Write.decode(row) for row in parse_rows(attempts[-1].stdout)}
+
+    def _letters(self, region: str, end: int) -> dict[int, Write]:
+        found, start, path = {}, 1, f"/dlq?region={region}&values=base64"
         while start < end and (page := parse_rows(self.deployment.get(f"{path}&from={start}&max=4096"))):
             found.update({row["position"]: Write.decode(row) for row in page})
             start = page[-1]["position"] + 1
@@ -110,6 +140,9 @@ class World:
             self.oracle.accounts[region].may_overflow |= self.has_log and self.has_limits
             # A rebuilt database has writes that were never delivered to it.
             self.oracle.accounts[region].notices.removed.update(receiver.database.writes)
+        marked = self.marked_regions()
+        for region in REGIONS:
+            self.oracle.check_mark(region, region in marked, self.has_log)
         self.oracle.audit(queues, {region: each.arrivals for region, each in receivers.items()}, self._overflows)
         if not self.is_unsettled:
             self.oracle.end_step()

@@ -1,12 +1,16 @@
 """Commands that take entries out of a queue."""
 
 import collections
+import json
 import math
+import pathlib
 import time
 
 from commands import Result, Row, Subcommand
 from entries import Queue, Write
 from history import Twist
+from inventory import offers
+from oracle import Deletion, Requeue
 from session import Session
 
 from actions.registry import PLANNED, Topic, action
@@ -56,8 +60,8 @@ def _note_deletion(session: Session, region: str, queue: Queue, chosen: dict[int
     # After `move --as-new`, a queue can hold a write twice.
     copies = collections.Counter(queue.held.values())
     for position, write in chosen.items():
-        if position > may_arrive_through and copies[write] == 1:
-            notices.deleted[write] = now, session.action
+        if copies[write] == 1:
+            notices.deleted[write] = Deletion(now, session.action, has_warned=position <= may_arrive_through)
 
 
 @action(Topic.EDITS, "holdfast drop", twists=PLANNED, weight=5)
@@ -97,10 +101,31 @@ def acknowledge(session: Session) -> None:
 
 
 @action(Topic.EDITS, "holdfast drain", "POST /drain")
-def drain(session: Session) -> None:
+def drain(session: Session, name: str = "") -> None:
     region, count = backlog(session), session.dice.choice([1, 5, 100])
-    result = session.change(session.node.directory, region=region, max=count)
+    result = session.apply(session.command(name or session.action, session.node.directory, region=region, max=count))
     rows = result.fields.get("entries", []) if session.is_route else result.rows
     session.notices(region).removed |= {Write.decode(row) for row in rows}
     if session.is_route and not result.is_certain:
         session.notices(region).removed_count += count
+    if rows and result.is_certain:
+        session.world.exports.append((region, rows))
+
+
+@action(Topic.EDITS, "append drained entries as new", weight=1.5)
+def append_as_new(session: Session) -> None:
+    if not session.world.exports:
+        drain(session, "holdfast drain")
+        return
+    region, rows = session.world.exports.pop()
+    file, is_forced = pathlib.Path(session.deployment.new_name("export")), session.dice.random() < 0.2
+    file.write_text("\n".join(map(json.dumps, rows)))
+    force = is_forced and offers("append", "--force")
+    command = session.command("holdfast append", session.store, file, region=region, asNew=True, force=force)
+    if (result := session.apply(command)).is_refused:
+        return
+    writes, account = {Write.decode(row) for row in rows}, session.world.oracle.accounts[region]
+    account.notices.resent |= writes
+    account.owed |= writes if result.is_ok else set()
+    requeue = Requeue("append --as-new", region, result.warns_of_order, writes.__contains__, is_forced)
+    account.notices.requeues.append(requeue)

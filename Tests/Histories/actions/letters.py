@@ -1,5 +1,6 @@
 """Dead letters."""
 
+import functools
 import math
 import re
 
@@ -11,13 +12,8 @@ from receiver import Mode
 from session import Session
 
 from actions.edits import select
-from actions.registry import PLANNED, Topic, action
+from actions.registry import ALONE, PLANNED, Topic, action
 from actions.writes import append_to, backlog
-
-
-def warns_of_order(result: Result) -> bool:
-    """Whether the user must expect old values. A command that was interrupted had no chance to say so."""
-    return result.says(r"orderWarning|old(er)? value|overwrit") or not result.is_certain
 
 
 def _region_with_letters(session: Session) -> str:
@@ -25,7 +21,7 @@ def _region_with_letters(session: Session) -> str:
     if not session.world.regions()[region]["dead"]:
         region = backlog(session)
         if positions := list(session.world.queue(region).entries):
-            session.run("POST /remove", region=region, position=session.dice.choices(positions, k=3), park=True)
+            session.run("POST /remove", region=region, position=session.dice.choices(positions, k=5), park=True)
     return region
 
 
@@ -39,7 +35,7 @@ def _replaced_count(result: Result) -> float:
 
 def _matches(filters: Row, queue: Queue, write: Write) -> bool:
     if "position" in filters:
-        return any(queue.letters[position] == write for position in filters["position"])
+        return any(queue.letters.get(position) == write for position in filters["position"])
     return bool(filters.get("key", write.key) == write.key and filters.get("kind", write.kind) == write.kind)
 
 
@@ -58,16 +54,46 @@ def reject_key(session: Session) -> None:
 @action(Topic.LETTERS, "holdfast dlq retry", "POST /dlq/retry", weight=1.5)
 def retry(session: Session) -> None:
     region = _region_with_letters(session)
-    queue = session.world.queue(region)
-    filters, choice = select(session, queue.letters), session.dice.choice(["", "", "dropReplaced", "force"])
-    result = session.change(region=region, force=choice == "force", dropReplaced=choice == "dropReplaced", **filters)
-    if result.is_refused and result.says("Nothing was queued"):
+    filters = select(session, session.world.queue(region).letters)
+    _retry(session, session.action, region, filters, session.dice.choice(["", "", "dropReplaced", "force"]))
+
+
+@action(Topic.LETTERS, "retry letters one by one", twists=ALONE, weight=1.5)
+def retry_one_by_one(session: Session) -> None:
+    """The operator takes the advice of each refusal."""
+    region = _region_with_letters(session)
+    for position in list(session.world.queue(region).letters)[:4]:
+        filters = {"position": [position]}
+        if _retry(session, "holdfast dlq retry", region, filters, "").says(r"\d --drop-replaced"):
+            _retry(session, "holdfast dlq retry", region, filters, "dropReplaced")
+
+
+@action(Topic.LETTERS, "retry into a short queue", twists=ALONE)
+def retry_into_short_queue(session: Session) -> None:
+    region, world = _region_with_letters(session), session.world
+    session.set_receiver(region, Mode.DOWN)
+    before = world.regions()[region]
+    # Other limits could leave no room at all, and `parkKey` needs room for all letters of a key.
+    if world.has_limits or "parkKey" in session.deployment.get(f"/replay?region={region}"):
         return
-    notices = session.notices(region)
-    if choice == "dropReplaced":
-        notices.removed_count += _replaced_count(result)
-    has_warned = choice == "force" or warns_of_order(result)
-    notices.requeues.append(Requeue(session.action, region, has_warned, lambda write: _matches(filters, queue, write)))
+    session.run("POST /limits", region=region, body={"entries": before["entries"] + 1, "overflow": "reject"})
+    result = _retry(session, "holdfast dlq retry", region, {"all": True}, "force")
+    session.run("POST /limits", region=region, body={"entries": None})
+    session.outcome.checked["progress"] += 1
+    if result.says("no room") and world.regions()[region]["next"] == before["next"]:
+        session.outcome.violate("a retry queues nothing although a letter fits", result.errors)
+
+
+def _retry(session: Session, name: str, region: str, filters: Row, flag: str) -> Result:
+    queue, notices = session.world.queue(region), session.notices(region)
+    result = session.apply(session.command(name, region=region, **filters, **{flag: True} if flag else {}))
+    if result.is_refused and result.says("Nothing was queued"):
+        return result
+    if flag == "dropReplaced":
+        notices.replaced_count += _replaced_count(result)
+    selects = functools.partial(_matches, filters, queue)
+    notices.requeues.append(Requeue(name, region, result.warns_of_order, selects, is_forced=flag == "force"))
+    return result
 
 
 @action(Topic.LETTERS, "holdfast dlq drop", twists=PLANNED, weight=3)

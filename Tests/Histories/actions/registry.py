@@ -22,6 +22,7 @@ class Topic(enum.Enum):
     EDITS = enum.auto()
     LETTERS = enum.auto()
     MOVES = enum.auto()
+    CONSUMERS = enum.auto()
     LIMITS = enum.auto()
     SETTINGS = enum.auto()
     FAILOVER = enum.auto()

@@ -1,13 +1,15 @@
 """Steps that stop the deployment, and continue on a restored, migrated or rewritten store."""
 
 import math
+import os
+import shutil
 import signal
 
-from deployment import REGIONS
+from deployment import REGIONS, SPARE
 from history import Twist
 from inventory import offers
 from session import Session
-from world import Backup
+from world import Backup, Copy
 
 from actions.copies import back_up, finish_readers, load_dump
 from actions.failover import request_lease
@@ -94,6 +96,41 @@ def _check_restored(session: Session, backup: Backup, last_primary: str) -> None
         # A region may lack the writes since the backup only if the store says so.
         account = world.oracle.accounts[region]
         account.owed = backup.writes[region] | (account.owed if region in trusted else set())
+
+
+@action(Topic.RESTORES, "roll back the node's store", twists=ALONE, weight=2)
+@action(Topic.MOVES, "roll back the spare store", twists=ALONE, weight=1.5)
+def roll_back(session: Session) -> None:
+    """Copies a stopped store, or puts such a copy back. Nothing tells the store that this has happened."""
+    world, is_spare = session.world, "spare" in session.action
+    store, regions = (SPARE, [SPARE]) if is_spare else (str(session.node.directory), REGIONS)
+    if not os.path.exists(store) or not is_spare and (session.deployment.is_replicated or world.has_log):
+        return
+    if is_spare:
+        world.audit()
+    else:
+        _stop(session)
+    if not (copies := [copy for copy in world.copies if copy.store == store]):
+        path = shutil.copytree(store, session.deployment.new_name("copy"), ignore=shutil.ignore_patterns("*.sock"))
+        world.copies.append(Copy(store, path, {region: set(world.oracle.accounts[region].owed) for region in regions}))
+        session.deployment.start()
+        return
+    session.outcome.note(f"{store} is rolled back")
+    for name in os.listdir(store):
+        os.remove(f"{store}/{name}")
+    shutil.copytree(copies[0].path, store, dirs_exist_ok=True)
+    for region in regions:
+        account = world.oracle.accounts[region]
+        world.oracle.check_arrivals(region, session.deployment.receivers[region].arrivals)
+        account.go_back()
+        # The copy still has these, unless the replay has delivered or a limit has dropped them before the stop.
+        account.owed = set() if account.may_overflow else set(copies[0].writes[region])
+    if not is_spare:
+        world.oracle.primaries.clear()
+        world.oracle.lease_ends.clear()
+        # Their epochs and their writes belong to the history that has been undone.
+        world.backups.clear()
+    session.deployment.start()
 
 
 @action(Topic.RESTORES, "migrate", twists=INTERRUPTIBLE, weight=1.5, setups=("replicas",))

@@ -99,9 +99,13 @@ def remove_region(session: Session) -> None:
     if len(session.secondaries()) < 2:
         return
     region = backlog(session)
-    if plan := session.run(session.action, region=region).plan:
+    proposal = session.run(session.action, region=region)
+    # A region without writes is removed at once.
+    session.notices(region).clears_mark |= not proposal.plan
+    if plan := proposal.plan:
         result = session.apply(Subcommand(plan["next"]))
         if result.is_ok:
             session.check_plan(plan["entries"] + plan["dead"], result.fields["entries"] + result.fields["dead"])
         if not result.is_refused:
             session.notices(region).removed_count = math.inf
+            session.notices(region).clears_mark = True

@@ -1,6 +1,7 @@
 """Write-ahead replication. While it is on, all appends of a history go to the log."""
 
 import math
+import re
 
 from commands import Subcommand
 from deployment import REGIONS, holds_within
@@ -11,16 +12,22 @@ from session import Session
 
 from actions.faults import let_drain
 from actions.registry import ALONE, PLANNED, Topic, action
-from actions.writes import append_to
+from actions.writes import append_to, overflow
 
 
 def _start_log(session: Session) -> bool:
     """Lets the queues drain, and tries to start the log, unless it is running. Returns whether it is running now."""
     world = session.world
     if not world.has_log:
+        if session.dice.random() < 0.15:
+            overflow(session)
         let_drain(session, REGIONS)
         world.audit()
-        world.has_log = session.run("POST /link", body="wal-start {}").is_ok
+        result = session.run("POST /link", body="wal-start {}")
+        world.has_log = result.is_ok
+        if advice := re.search(r"clear-resync STORE --region (\w+)", result.output):
+            session.notices(advice[1]).clears_mark = True
+            session.run("POST /clear-resync", region=advice[1])
     return world.has_log
 
 

@@ -10,7 +10,7 @@ from history import Twist
 from receiver import Mode
 from session import Session
 
-from actions.registry import Topic, action
+from actions.registry import ALONE, Topic, action
 
 LARGE_BYTES = 100_000
 
@@ -18,8 +18,11 @@ LARGE_BYTES = 100_000
 def new_writes(session: Session, count: int, size: int = 0) -> list[Write]:
     dice, numbers = session.dice, session.world.write_numbers
     kinds = ["put"] if session.world.has_log else ["put", "put", "put", "delete"]
+    # Either all writes of an append have identities, or none has.
+    origins = [origin for origin in session.world.origins if origin] if dice.choice(session.world.origins) else [""]
     return [
-        Write(next(numbers), dice.choice(KEYS), dice.choice(kinds), size or dice.randint(8, 90)) for _ in range(count)
+        Write(next(numbers), dice.choice(KEYS), dice.choice(kinds), size or dice.randint(8, 90), dice.choice(origins))
+        for _ in range(count)
     ]
 
 
@@ -41,7 +44,7 @@ def append_to(
             return False
         session.outcome.note(f"new writes: {writes if count <= 12 else f'{writes[0]} to {writes[-1]}'}")
         result = run(command) if run else command.run(session.outcome)
-        if not result.is_refused and not world.has_log:
+        if not result.is_refused and not world.has_log and writes[0].origin:
             world.appends.append((regions, writes))
         for region in regions:
             account = world.oracle.accounts[region]
@@ -50,7 +53,7 @@ def append_to(
             if result.is_ok:
                 account.owed.update(writes)
             elif not result.is_certain:
-                account.may_be_late.update(writes)
+                world.oracle.misdated.update(writes)
         return result.is_ok
 
 
@@ -75,6 +78,17 @@ def backlog(session: Session) -> str:
         session.set_receiver(region, session.dice.choice([Mode.DOWN, Mode.SLOW]))
         append_to(session, [region], 12, LARGE_BYTES if is_large else 0)
     return region
+
+
+@action(Topic.LIMITS, "overflow a queue", twists=ALONE)
+@action(Topic.MOVES, "overflow a queue before a move", twists=ALONE, weight=0.5)
+def overflow(session: Session) -> None:
+    """Leaves a region marked as needing a resync."""
+    region = backlog(session)
+    session.world.oracle.accounts[region].may_overflow = True
+    session.run("POST /limits", region=region, body={"entries": 4, "overflow": "dropOldest"})
+    append_to(session, [region], 3)
+    session.run("POST /limits", region=region, body={"entries": None, "overflow": "reject"})
 
 
 @action(Topic.BASICS, "POST /append", weight=4)
@@ -108,7 +122,7 @@ def repeat_append(session: Session) -> None:
         accepted = {write for index, write in enumerate(writes) if index not in duplicates.get(region, [])}
         account = session.world.oracle.accounts[region]
         account.notices.resent |= accepted
-        account.may_be_late |= accepted
+        session.world.oracle.misdated |= accepted
         if result.is_ok:
             account.owed |= accepted
 
