@@ -62,10 +62,11 @@ def move(session: Session) -> None:
     target = dice.choice([region for region in [*session.secondaries() * 2, SPARE] if region != source])
     if target == SPARE:
         _create_spare(session)
-    elif dice.random() < 0.3:
+    elif dice.random() < 0.6:
+        # Both queues get writes of the same keys, in either order.
         session.set_receiver(target, Mode.DOWN)
         for region in dice.sample([source, target], 2):
-            append_to(session, [region] if region != SPARE else [target], 2)
+            append_to(session, [region] if region != SPARE else [target], 3)
     if planned := _plan(session, source, target):
         result = _apply(session, planned[0])
         session.check_plan(planned[1], result.fields.get("moved", 0))
