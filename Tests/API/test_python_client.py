@@ -124,7 +124,7 @@ class ClientTest(ProgramTest):
 
     def test_a_batch_from_before_a_rollback_acknowledges_no_new_write(self) -> None:
         self.node.stop()
-        copy = shutil.copytree(self.node.directory, self.directory / "copy")
+        copy = shutil.copytree(self.node.directory, self.directory / "copy", ignore=shutil.ignore_patterns("*.sock"))
         self.node.start()
         self.client.append("eu", WRITE)
         old = self.client.read("eu")
