@@ -143,7 +143,7 @@ extension SubcommandUse {
         changes("move STORE --region ap --to-region sa --yes", needsRoom: true) { facts in
             for position in 4...21 { facts["sa entry \(position - 3)"] = facts["ap entry \(position)"] }
             facts.removeEntries(4...21, of: "ap")
-            facts["sa needs a resync"] = "yes"
+            if let mark = facts["ap needs a resync"] { facts["sa needs a resync"] = mark }
         },
         changes("replay STORE --region ap --once --exec cat") { $0.removeEntries(4...21, of: "ap") },
         changes("compact STORE --in-place --yes", needsClosed: true, needsRoom: true) { _ in },
