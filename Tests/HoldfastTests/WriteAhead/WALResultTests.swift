@@ -49,7 +49,8 @@ import Testing
         }
         for region in d.regions {
             try await region.expectSoon { try region.requests == kept }
-            #expect(try region.sql.run("SELECT id_base64 FROM holdfast_results").count == 2)
+            // A sweep that overlapped the updates above can have seen only the second, and leaves the result to the next.
+            try await region.expectSoon { try region.sql.run("SELECT id_base64 FROM holdfast_results").count == 2 }
         }
         #expect(try await [execute(d.eu, "a", next), execute(d.eu, "b", next)] == ["seat 3", "seat 2 again"])
     }
