@@ -34,8 +34,11 @@ struct LinkTuning: Sendable {
     private(set) var growth = BatchGrowth(from: Int(ReplaySettings.standard.batchEntriesMax))
     /// The current maximum number of batches in flight.
     private(set) var window = 1
-    /// The duration of the last successful send.
-    private var responseMilliseconds: Int64 = 0
+    /// The shortest response time since the last batch that had no predecessor in flight, including that batch.
+    private var roundTripMilliseconds: Int64 = 0
+    /// The recent peak of the time by which responses have exceeded the round trip. It decays slowly, because otherwise
+    /// every prompt response would release a burst of batches.
+    private var queueingMilliseconds: Int64 = 0
     private var acceptsZstd = false
     private var ceiling: Ceiling?
     var suspectedLimit = SuspectedLimit()
@@ -60,9 +63,10 @@ struct LinkTuning: Sendable {
 
     /// The minimum wait before the next batch after one that reached the end of the queue, in milliseconds.
     ///
-    /// It spreads the batches in flight evenly over one round trip. The lower bound of 5 ms keeps a very fast receiver
-    /// from running one transaction per write.
-    var spacingMilliseconds: Int64 { max(5, responseMilliseconds / Int64(window)) }
+    /// It spreads the batches in flight evenly over one round trip. If they queue at the receiver, more of them would
+    /// only lengthen that queue, so the spacing grows, and new writes collect in one batch instead. The lower bound of
+    /// 5 ms keeps a very fast receiver from running one transaction per write.
+    var spacingMilliseconds: Int64 { max(5, roundTripMilliseconds / Int64(window), queueingMilliseconds) }
 
     /// The largest batch size to send, given the receiver's limit on request bodies; nil if no limit is known.
     func sizeMax(at now: Int64) -> Int? {
@@ -100,7 +104,9 @@ struct LinkTuning: Sendable {
         timeout: UInt32,
         at now: Int64
     ) {
-        (acceptsZstd, responseMilliseconds) = (features.acceptsZstd, milliseconds)
+        acceptsZstd = features.acceptsZstd
+        if sent.options.after == nil || milliseconds < roundTripMilliseconds { roundTripMilliseconds = milliseconds }
+        queueingMilliseconds = max(milliseconds - roundTripMilliseconds, queueingMilliseconds * 7 / 8)
         if let known = ceiling { ceiling?.accepted = max(known.accepted, min(sent.size, known.refused - 1)) }
         if sent.options.isCompressed { compression.reset() }
         if sent.options.after != nil { pipelinedInRow += 1 }

@@ -53,6 +53,35 @@ import Testing
         #expect(tuning.window == 1)
     }
 
+    @Test(
+        "steady writes wait neither behind a full window at a slow receiver, nor for the responses on a long link",
+        arguments: [0, 20, 200] as [Int64],
+        [1, 15, 40] as [Int64]
+    )
+    func steadyWrites(roundTrip: Int64, transaction: Int64) {
+        var tuning = LinkTuning()
+        var flights: [(sent: LinkTuning.Sent, started: Int64, ends: Int64)] = []
+        var (lastStart, receiverIsFree, delays): (Int64, Int64, [Int64]) = (0, 0, [])
+        let features = ReceiverFeatures(headers: ["holdfast-window": "16"])
+        // A write is appended in every millisecond, and the receiver applies one batch at a time.
+        for now: Int64 in 1...20_000 {
+            while let flight = flights.first, flight.ends <= now {
+                tuning.succeeded(flight.sent, features, after: now - flight.started, timeout: 30_000, at: now)
+                flights.removeFirst()
+            }
+            guard flights.isEmpty || flights.count < tuning.window && now - lastStart >= tuning.spacingMilliseconds
+            else { continue }
+            let entry = QueueEntry(position: UInt64(now), enqueuedAt: Timestamp(milliseconds: now), write: write(1))
+            let after = flights.isEmpty ? nil : UInt64(lastStart)
+            let sent = tuning.sending(QueueEntries([entry]), after: after, isGrown: false, isPlain: false, at: now)
+            receiverIsFree = max(receiverIsFree, now + roundTrip / 2) + transaction
+            delays += (lastStart..<now).map { receiverIsFree - $0 }
+            flights.append((sent, now, receiverIsFree + roundTrip / 2))
+            lastStart = now
+        }
+        #expect(delays.sorted()[delays.count / 2] <= roundTrip * 6 / 10 + 4 * transaction + 5)
+    }
+
     @Test("the budget admits no more than its size, and gets back what is released") func budget() {
         let budget = FlightBudget(size: 8 << 20)
         var reservations = (0..<256).compactMap { _ in budget.reserve(1 << 20) }
