@@ -2,6 +2,9 @@
 
 import json
 import multiprocessing
+import os
+import subprocess
+import sys
 import threading
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
@@ -9,11 +12,11 @@ from typing import Any
 from unittest import mock
 
 import holdfast
-from harness import DEPLOYMENT, ProgramTest, tool, until
+from harness import DEPLOYMENT, ProgramTest, free_port, tool, until
 from reverse_proxy import Reply, ReverseProxy
 
 
-def admitted(lease: holdfast.Lease, wait: float = 60) -> int:
+def admitted(lease: holdfast.Lease, wait: float | None = 60) -> int:
     with lease.write(wait=wait) as epoch:
         return epoch
 
@@ -73,7 +76,9 @@ class LeaseTest(ProgramTest):
         lease = self.lease("eu")
         self.node.post("/fail?region=us&to=eu&force=true")
         self.wait_for_responses_with("backlog")
-        self.assertRaisesRegex(holdfast.NotPrimary, "queue of 1 writes", admitted, lease, 0)
+        # The default would wait for ever here, if it waited at all.
+        self.enterContext(mock.patch("holdfast._lease.NODE_WAIT_SECONDS", 1e9))
+        self.assertRaisesRegex(holdfast.NotPrimary, "queue of 1 writes", admitted, lease, None)
         self.client.read("eu").acknowledge()
         self.assertEqual(admitted(lease), 2)
 
@@ -102,8 +107,9 @@ class LeaseTest(ProgramTest):
             outbox_is_empty.clear()
         self.wait_for_responses_with("asksDrained")
         self.assertFalse(any("drained" in each for each in self.exchanges))
+        self.enterContext(mock.patch("holdfast._lease.NODE_WAIT_SECONDS", 1e9))
         for lease in us, eu:
-            self.assertRaises(holdfast.NotPrimary, admitted, lease, 0)
+            self.assertRaises(holdfast.NotPrimary, admitted, lease, None)
         outbox_is_empty.set()
         self.assertEqual((switchover.result().json["epoch"], admitted(eu)), (2, 2))
         self.assertRaises(holdfast.NotPrimary, admitted, us)
@@ -115,6 +121,38 @@ class LeaseTest(ProgramTest):
         child.start()
         child.join()
         self.assertEqual((child.exitcode, len({each["process"] for each in self.exchanges})), (0, 2))
+
+    def test_a_fork_waits_for_the_request_in_flight(self) -> None:
+        self.enterContext(mock.patch("holdfast._process.FORK_WAIT_SECONDS", 60))
+        arrived, is_forking = threading.Event(), threading.Event()
+        self.proxy.intercept = lambda *request: (arrived.set(), is_forking.wait(), self.forward(*request))[-1]
+        self.lease("us")
+        arrived.wait()
+        os.register_at_fork(before=is_forking.set)
+        child = multiprocessing.get_context("fork").Process(target=lambda: sys.exit(not self.exchanges))
+        child.start()
+        child.join()
+        self.assertEqual(child.exitcode, 0)
+
+    def test_the_background_thread_imports_nothing(self) -> None:
+        program = """if True:
+            import holdfast, sys, threading
+            def report(event, details):
+                if event == "import" and threading.current_thread() is not threading.main_thread():
+                    print(details[0])
+            sys.addaudithook(report)
+            with holdfast.Lease(holdfast.Client(sys.argv[1:]), "us") as lease, lease.write(wait=60):
+                pass
+        """
+        urls = [f"http://localhost:{free_port()}", self.node.url]
+        self.assertEqual(subprocess.check_output([sys.executable, "-B", "-c", program, *urls], text=True), "")
+
+    def test_only_the_first_failure_and_the_recovery_are_logged(self) -> None:
+        replies = [(502, {}, b"")] * 3
+        self.proxy.intercept = lambda *request: replies.pop() if replies else self.forward(*request)
+        with self.assertLogs(level="DEBUG") as log, self.lease("us"):
+            self.wait_for_responses_with("validMs")
+        self.assertRegex("\n".join(log.output), r"\A.*request failed.*\n.*succeed again.\Z")
 
     def test_a_deployment_without_leases_gets_a_warning(self) -> None:
         self.node.post("/configure", {"leaseMs": None})

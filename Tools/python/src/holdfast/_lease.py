@@ -13,10 +13,12 @@ from typing import NamedTuple, Self
 
 from ._client import Client, Primary
 from ._errors import Error, NotPrimary, Rejected
-from ._process import PerProcess
+from ._process import ForkBarrier, PerProcess, start_thread_safely
 from ._transport import Transport, target
 
 logger = logging.getLogger("holdfast")
+
+NODE_WAIT_SECONDS = 5
 
 
 class Lease:
@@ -45,7 +47,7 @@ class Lease:
     def start(self) -> Self:
         """Starts renewing, without waiting for the first response."""
         self._keeper = self._keeper or PerProcess(lambda: _Keeper(self._transport, self.region, self._is_drained))
-        self._keeper.get()
+        start_thread_safely(lambda: self._keeper and self._keeper.get())
         return self
 
     def close(self) -> None:
@@ -61,11 +63,12 @@ class Lease:
         return response.primary if response else None
 
     @contextlib.contextmanager
-    def write(self, *, wait: float = 5) -> Iterator[int]:
+    def write(self, *, wait: float | None = None) -> Iterator[int]:
         """Runs the block if at least half of a lease remains, and gives it the epoch to pass to `Client.append`.
 
-        It waits up to `wait` seconds for a lease, unless another region is the primary and no change is pending. It
-        then raises `NotPrimary`, or `Rejected` if the node refuses the region's name or the token.
+        Otherwise it raises `NotPrimary`, or `Rejected` if the node refuses the region's name or the token. By default,
+        it waits up to 5 s for the node to respond, but not for a backlog or a change of primary, because the receiver
+        may need this very thread to end those. With `wait`, it waits up to that many seconds for any of the three.
         """
         if (keepers := self._keeper) is None:
             message = f"Region '{self.region}' wrote nothing: its lease is not running. Use 'with', or call start()."
@@ -108,7 +111,7 @@ class _Keeper:
         self._transport, self._region, self._is_drained = transport, region, is_drained
         self._process = 1 + secrets.randbits(52)
         self._timeouts = 0
-        self._stopped = threading.Event()
+        self._stopped, self._fork_barrier = threading.Event(), ForkBarrier()
         # The condition guards the fields below it.
         self._changed = threading.Condition()
         self.response: _Response | None = None
@@ -125,13 +128,14 @@ class _Keeper:
             self._changed.notify_all()
         self._thread.join()
 
-    def begin_write(self, wait: float) -> int:
-        deadline = _now() + wait
+    def begin_write(self, wait: float | None) -> int:
+        deadline = _now() + (NODE_WAIT_SECONDS if wait is None else wait)
         with self._changed:
             while self._stopped.is_set() or _now() >= self._until:
                 response, left = self.response, deadline - _now()
                 is_elsewhere = response and response.primary.region != self._region and response.closing is None
-                if left <= 0 or is_elsewhere or self._stopped.is_set():
+                needs_receiver = response and (response.closing is not None or response.backlog is not None)
+                if left <= 0 or is_elsewhere or (needs_receiver and wait is None) or self._stopped.is_set():
                     raise self._refusal()
                 self._changed.wait(min(left, 60))
             self._writes += 1
@@ -189,7 +193,8 @@ class _Keeper:
         # The timeout doubles, so that a region with slow handshakes still gets through.
         seconds = max(1 << min(self._timeouts, 4), 8 * self._interval)
         try:
-            response = self._transport.attempt("POST", path, _Response.decode, seconds)
+            with self._fork_barrier.lock:
+                response = self._transport.attempt("POST", path, _Response.decode, seconds)
         except Exception as error:
             if isinstance(error, Error) and error.code == "timeout":
                 self._timeouts += 1
@@ -198,6 +203,8 @@ class _Keeper:
             with self._changed:
                 self._failure = error
             return None
+        if self._failure:
+            logger.warning("The lease requests of region '%s' succeed again.", self._region)
         with self._changed:
             self.response, self._failure, self._timeouts = response, None, 0
             is_new_epoch = response.primary.epoch != self._epoch
@@ -224,7 +231,7 @@ class _Keeper:
 
     def _warn_if_leases_are_off(self) -> None:
         """It is no error, because a running deployment starts its keepers before it turns leases on."""
-        with contextlib.suppress(Error):
+        with contextlib.suppress(Error), self._fork_barrier.lock:
             if not self._transport.attempt("GET", "/configuration", lambda body: dict(json.loads(body)), 1).get(
                 "leaseMs"
             ):
