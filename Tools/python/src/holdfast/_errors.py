@@ -25,6 +25,8 @@ class Unavailable(Error):
 class Full(Unavailable):
     """Nothing was queued, because a queue has reached its limit or a disk is full."""
 
+    _is_queue_limit = False
+
 
 class NotPrimary(Unavailable):
     """This region may not write now, and the block of `Lease.write` has not run."""

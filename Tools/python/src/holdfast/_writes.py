@@ -2,7 +2,6 @@
 
 import binascii
 import json
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
@@ -72,27 +71,23 @@ def _bytes(data: str | bytes) -> bytes:
     raise TypeError(f"Keys and values are str or bytes, not {type(data).__name__}. Serialise it, as with json.dumps.")
 
 
-def encode_writes(writes: Iterable[Write]) -> bytes:
-    return json.dumps([_fields(write) for write in writes], separators=(",", ":")).encode()
-
-
-def _fields(write: Write) -> dict[str, object]:
-    fields: dict[str, object] = {
-        "kind": write.kind,
-        "keyBase64": _base64(write.key),
-        "valueBase64": _base64(write.value),
-    }
-    if write.identity is not None:
-        fields["origin"], fields["incarnation"], fields["sequence"] = write.identity
+def encode_write(write: Write) -> bytes:
+    """Returns a JSON object. Base64 needs no escaping, so the common fields bypass the slower json.dumps."""
+    key, value = binascii.b2a_base64(write.key, newline=False), binascii.b2a_base64(write.value, newline=False)
+    kind = b'"put"' if write.kind == "put" else json.dumps(write.kind).encode()
+    fields = b'"kind":%b,"keyBase64":"%b","valueBase64":"%b"' % (kind, key, value)
     if write.timestamp_ms is not None:
-        fields["timestampMs"] = write.timestamp_ms
+        fields += b',"timestampMs":%b' % json.dumps(write.timestamp_ms).encode()
     if write.clock:
-        fields["clockBase64"] = _base64(write.clock)
-    return fields
+        fields += b',"clockBase64":"%b"' % binascii.b2a_base64(write.clock, newline=False)
+    if write.identity is not None:
+        fields += b"," + json.dumps(dict(zip(Identity._fields, write.identity, strict=True)))[1:-1].encode()
+    return b"{%b}" % fields
 
 
-def _base64(data: bytes) -> str:
-    return binascii.b2a_base64(data, newline=False).decode()
+def add_identity(encoded: bytes, origin: str, sequence: int) -> bytes:
+    """Completes an encoded write with an identity that the client has assigned."""
+    return b'%b,"origin":"%b","incarnation":1,"sequence":%d}' % (encoded[:-1], origin.encode(), sequence)
 
 
 def decode_entries(lines: bytes) -> list[Entry]:
