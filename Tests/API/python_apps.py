@@ -1,11 +1,7 @@
 """The applications that the tests of the Python client run in web servers."""
 
-import contextlib
-import json
 import os
 import sqlite3
-import time
-from collections.abc import Iterator
 from typing import Any
 
 import holdfast
@@ -32,21 +28,15 @@ def asgi() -> object:
     return wsgi().asgi
 
 
-def observed_service() -> object:
-    """The service of the guide, which also logs each write that its lease admits."""
-    import flask
-    import service
+def sqlalchemy_url(database: str, driver: str = "psycopg") -> str:
+    if database.startswith("host="):
+        return f"postgresql+{driver}://?{database.replace(' ', '&')}"
+    return f"sqlite:///{database}"
 
-    write = service.lease.write
 
-    @contextlib.contextmanager
-    def logged_write() -> Iterator[int]:
-        asked = time.monotonic()
-        with write() as epoch:
-            order = flask.request.view_args["order"]
-            with open("../admitted.jsonl", "a") as log:
-                log.write(json.dumps([order, service.lease.region, epoch, asked, time.monotonic(), os.getpid()]) + "\n")
-            yield epoch
-
-    service.lease.write = logged_write
-    return service.app
+def django_settings(database: str) -> dict[str, Any]:
+    if database.startswith("host="):
+        fields = dict(field.split("=") for field in database.split())
+        names = {"NAME": fields["dbname"], "HOST": fields["host"], "USER": fields["user"]}
+        return {"ENGINE": "django.db.backends.postgresql"} | names
+    return {"ENGINE": "django.db.backends.sqlite3", "NAME": database}

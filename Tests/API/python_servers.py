@@ -1,4 +1,4 @@
-"""The web servers and the PostgreSQL server for the tests of the Python client."""
+"""The web servers, PostgreSQL and PgBouncer for the tests of the Python client."""
 
 import contextlib
 import glob
@@ -12,16 +12,30 @@ import sys
 import tempfile
 from collections.abc import Iterator
 
-from harness import ROOT, until
+from harness import ROOT, free_port, until
+
+# PostgreSQL and PgBouncer refuse to run as root.
+USER = "nobody" if os.getuid() == 0 else None
+LISTEN = {
+    "gunicorn": "--bind 127.0.0.1:{} --no-control-socket",
+    "uvicorn": "--port {}",
+    "uwsgi": "--http-socket 127.0.0.1:{}",
+}
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 class WebServer:
-    """gunicorn or uvicorn with two workers, which get every signal together."""
+    """gunicorn, uWSGI or uvicorn with two workers, which get every signal together."""
 
     def __init__(self, command: str, directory: pathlib.Path, port: int, **environment: str) -> None:
         self._directory, self._port = directory, port
-        address = f"--port {port}" if command.startswith("uvicorn") else f"--bind 127.0.0.1:{port} --no-control-socket"
-        self._command = [sys.executable, "-B", "-m", *f"{command} {address} --workers 2".split()]
+        program, *words = command.split()
+        words += [*LISTEN[program].format(port).split(), "--workers", "2"]
+        self._command = [sys.executable, "-B", pathlib.Path(sys.executable).with_name(program), *words]
         self._environment = os.environ | environment | {"PYTHONPATH": f"{ROOT}/Tests/API:{ROOT}/Examples/Replicas"}
         directory.mkdir(exist_ok=True)
         self.start()
@@ -36,8 +50,7 @@ class WebServer:
         os.killpg(self._process.pid, number)
 
     def is_listening(self) -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self._port)) == 0
+        return is_listening(self._port)
 
     def stop(self) -> None:
         if self._process.returncode is None:
@@ -50,19 +63,34 @@ class WebServer:
 def postgres() -> Iterator[str]:
     """Runs a server on a private socket, and yields the settings of a connection to it."""
     programs = max(glob.glob("/usr/lib/postgresql/*/bin"))
-    # PostgreSQL refuses to run as root.
-    user = "nobody" if os.getuid() == 0 else None
     with tempfile.TemporaryDirectory() as directory:
 
         def run(program: str, *words: str) -> None:
             command = [f"{programs}/{program}", "-D", "data", *words]
-            subprocess.run(command, cwd=directory, user=user, check=True, stdout=subprocess.DEVNULL)
+            subprocess.run(command, cwd=directory, user=USER, check=True, stdout=subprocess.DEVNULL)
 
-        if user:
-            shutil.chown(directory, user)
+        if USER:
+            shutil.chown(directory, USER)
         run("initdb", "--auth=trust", "--username=test", "--no-sync", "--no-locale", "--encoding=UTF8")
         run("pg_ctl", "--log=log", "-o", f"-k {directory} -c listen_addresses= -c fsync=off", "start")
         try:
             yield f"host={directory} user=test dbname=postgres"
         finally:
             run("pg_ctl", "--mode=immediate", "stop")
+
+
+@contextlib.contextmanager
+def pgbouncer(settings: str) -> Iterator[str]:
+    """Runs a pooler that gives all its clients' transactions the same session, and yields its connection settings."""
+    port = free_port()
+    with tempfile.NamedTemporaryFile("w") as file:
+        file.write(f"[databases]\npostgres = {settings}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n")
+        file.write("unix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n")
+        file.flush()
+        os.chmod(file.name, 0o644)
+        with subprocess.Popen(["/usr/sbin/pgbouncer", "--quiet", file.name], user=USER) as process:
+            try:
+                until(lambda: is_listening(port))
+                yield f"host=127.0.0.1 port={port} user=test dbname=postgres"
+            finally:
+                process.kill()

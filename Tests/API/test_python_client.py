@@ -1,14 +1,17 @@
 """holdfast.Client against real nodes."""
 
+import ctypes
 import multiprocessing
+import os
 import pickle
 import shutil
 import signal
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import holdfast
-from harness import DEPLOYMENT, PROGRAMS, ProgramTest, free_port, tool
+from harness import DEPLOYMENT, PROGRAMS, ROOT, ProgramTest, free_port, tool
 from reverse_proxy import Reply, ReverseProxy
 
 WRITE = holdfast.put("k", "v")
@@ -105,8 +108,54 @@ class ClientTest(ProgramTest):
             child = multiprocessing.get_context("fork").Process(target=self.client.append, args=["eu", WRITE])
             child.start()
             child.join()
+        # Like uWSGI, this forks without running Python's hooks.
+        if (process := ctypes.PyDLL(None).fork()) == 0:
+            try:
+                self.client.append("eu", WRITE)
+            finally:
+                os._exit(0)
+        os.waitpid(process, 0)
         self.client.append("eu", WRITE)
-        self.assertEqual(len(self.client.read("eu")), 23)
+        self.assertEqual(len(self.client.read("eu")), 24)
+
+    def test_refused_appends_leave_no_gaps(self) -> None:
+        self.node.post("/limits?region=eu", {"entries": 30})
+        self.assertRaises(holdfast.StaleEpoch, self.client.append, "eu", WRITE, epoch=0)
+        invalid = WRITE._replace(identity=holdfast.Identity("no spaces", 1, 1))
+        for _ in range(3):
+            for writes, epoch in ([WRITE] * 31, None), ([WRITE], 0), ([WRITE, invalid], None):
+                self.assertRaises(holdfast.Error, self.client.append, "eu", writes, epoch=epoch)
+                self.client.append("eu", WRITE)
+        self.assertEqual([each.identity.sequence for each in self.client.read("eu")], list(range(2, 11)))
+
+    def test_a_proxy_that_repeats_a_request_cannot_make_the_next_write_a_duplicate(self) -> None:
+        def repeat_after_a_failover(path: str, body: bytes) -> Reply:
+            self.node.post(path, body.decode())
+            proxy.intercept = lambda *_: None
+            self.node.post("/fail?region=us&to=ap&force=true")
+            response = self.node.ask("POST", path, body.decode())
+            return response.status, {}, response.text.encode()
+
+        proxy = self.enterContext(ReverseProxy(self.node.port))
+        proxy.intercept, client = repeat_after_a_failover, self.connect(proxy.url)
+        self.assertRaises(holdfast.StaleEpoch, client.append, "eu", WRITE, epoch=1)
+        self.assertEqual(client.append("eu", WRITE, epoch=2)[0].accepted, 1)
+
+    def test_a_connection_that_the_node_has_closed_leaves_no_outcome_unknown(self) -> None:
+        client = self.connect(self.node.url, timeout=0.5)
+        client.append("eu", WRITE)
+        self.node.stop()
+        self.assertRaises(holdfast.Unavailable, client.append, "eu", WRITE)
+
+    def test_the_package_has_its_version_and_refuses_a_string_as_a_database(self) -> None:
+        self.assertIn(holdfast.__version__, tool("--version").stdout)
+        self.assertRaisesRegex(TypeError, "DjangoDatabase", holdfast.Receiver, "default", print)
+        program = (
+            "import holdfast, sqlite3\nholdfast.Receiver(sqlite3.connect(''), print)\nholdfast.Receiver('', print)"
+        )
+        words = [sys.executable, "-m", "mypy", "--strict", "--cache-dir", ROOT / ".build/mypy", "-c", program]
+        report = subprocess.run(words, capture_output=True, text=True, check=False).stdout
+        self.assertRegex(report, r"\A<string>:3: error: .*\[arg-type\]\nFound 1 error")
 
     def test_a_batch_from_before_a_restore_acknowledges_no_new_write(self) -> None:
         tool("backup", self.node.url, "--to", self.directory / "backup").check_returncode()
@@ -138,7 +187,7 @@ class ClientTest(ProgramTest):
 
     def test_tls_with_a_client_certificate_and_a_token(self) -> None:
         signed = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
-        for name, more in ("ca", "-addext keyUsage=keyCertSign"), ("node", signed), ("client", signed):
+        for name, more in ("ca", ""), ("stranger", ""), ("node", signed), ("client", signed):
             command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN={name} "
             command += f"-keyout {name}.key -out {name}.pem {more}"
             subprocess.run(command.split(), cwd=self.directory, check=True, capture_output=True)
@@ -154,6 +203,8 @@ class ClientTest(ProgramTest):
         )
         right = {option: self.directory / name for option, name in names.items()} | {"token": f"\ufeff{token}\r\n"}
         self.connect(url, **right).append("eu", WRITE)
-        for wrong in {"token": token[::-1]}, {"authority": None}:
-            self.assertRaises(holdfast.Unauthorized, self.connect(url, **right | wrong).append, "eu", WRITE)
+        stranger = {"certificate": self.directory / "stranger.pem", "key": self.directory / "stranger.key"}
+        for wrong in {"token": token[::-1]}, {"authority": None}, {"certificate": None, "key": None}, stranger:
+            for writes in [WRITE], [holdfast.put("k", bytes(500_000))] * 8:
+                self.assertRaises(holdfast.Unauthorized, self.connect(url, **right | wrong).append, "eu", writes)
         self.assertEqual(len(self.connect(url, **right).read("eu")), 1)

@@ -5,7 +5,9 @@ import json
 import logging
 import random
 import sqlite3
+import threading
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from unittest import mock
 
@@ -17,7 +19,7 @@ import zstandard
 from faulty_proxy import FaultyProxy
 from harness import DEPLOYMENT, SEED, ProgramTest, free_port, tool, until
 from python_apps import record
-from python_servers import WebServer, postgres
+from python_servers import WebServer, pgbouncer, postgres
 
 logging.getLogger("holdfast").addHandler(logging.NullHandler())
 
@@ -40,6 +42,9 @@ def post(receiver: holdfast.Receiver, body: bytes, **headers: object) -> int:
 
 class SQLiteTest(ProgramTest):
     server = "gunicorn python_apps:wsgi() --threads 16 --preload"
+    # Statements that fail because of their data, and statements that would fail for every write.
+    invalid = ("INSERT INTO effects VALUES (1, 1), (1, 1)", "SELECT json('{')", "SELECT abs(-9223372036854775808)")
+    unavailable = ("SELECT * FROM missing", "SELEC 1", "PRAGMA query_only = ON; DELETE FROM effects")
 
     def setUp(self) -> None:
         super().setUp()
@@ -66,6 +71,61 @@ class SQLiteTest(ProgramTest):
             self.assertEqual(post(self.app, batch(numbers[start : start + 20], base=2**63 - 50)), 200)
         self.assertEqual(self.effects(), list(dict.fromkeys(numbers)))
         self.assertEqual(self.column("SELECT count(*) FROM holdfast_applied WHERE origin = 'us'"), [1])
+
+    def test_a_batch_reads_only_the_ranges_near_its_identities(self) -> None:
+        draw, expected = random.Random(SEED), {}
+        for base in 0, 2**63 - 150, 2**64 - 300:
+            for _ in range(40):
+                numbers = [min(299, start + n) for start in [draw.randrange(300)] for n in draw.sample(range(12), 6)]
+                post(self.app, batch(numbers, base, incarnation=base))
+                expected |= {(base, n): n for n in numbers}
+        self.assertEqual(self.effects(), list(expected.values()))
+        ranges = sum((base, n - 1) not in expected for base, n in expected)
+        self.assertEqual(self.column("SELECT count(*) FROM holdfast_applied WHERE kind = 0"), [ranges])
+        with mock.patch("holdfast._tables._Applied", wraps=holdfast._tables._Applied) as loaded:
+            post(self.app, batch([max(n for base, n in expected if base == 0) + 1], incarnation=0))
+        self.assertEqual([len(call.args[0]) for call in loaded.call_args_list], [1])
+
+    def test_the_cause_of_an_error_decides_whether_it_rejects_the_write(self) -> None:
+        def fails(connection: Any, entry: holdfast.Entry) -> None:
+            try:
+                for statement in entry.value.decode().split("; "):
+                    connection.execute(statement)
+            except Exception as error:
+                if entry.key == b"plain":
+                    raise
+                raise (RuntimeError() if entry.key == b"wrapped" else ExceptionGroup("", [error])) from None
+
+        app = holdfast.Receiver(self.connect, fails)
+        for status, statements in (422, self.invalid), (503, self.unavailable):
+            for statement in statements:
+                statuses = [post(app, batch([1], key=key, value=statement)) for key in ("plain", "wrapped", "group")]
+                self.assertEqual(statuses, [status] * 3, statement)
+        try:
+            raise holdfast.Unavailable("The caller is handling this, so it is not the cause of the next error.")
+        except holdfast.Unavailable:
+            self.assertEqual(post(self.app, batch([1], value="no number")), 422)
+
+    def test_a_batch_does_not_wait_for_ever_behind_another_thread(self) -> None:
+        self.enterContext(mock.patch("holdfast._applier.LOCK_SECONDS", 0.01))
+        entered, release = threading.Event(), threading.Event()
+        app = holdfast.Receiver(self.connect, lambda *_: (entered.set(), release.wait(60)))
+        first = self.enterContext(ThreadPoolExecutor()).submit(post, app, batch([1]))
+        entered.wait()
+        self.assertEqual(post(app, batch([2])), 503)
+        release.set()
+        self.assertEqual(first.result(), 200)
+
+    def test_a_connection_without_autocommit_is_usable(self) -> None:
+        connection = self.connect()
+        # sqlite3 has this attribute since Python 3.12.
+        if hasattr(connection, "autocommit"):
+            connection.autocommit = False
+        app = holdfast.Receiver(connection, record)
+        post(app, batch([1]), holdfast_stream="s")
+        post(self.app, batch([2]), holdfast_stream="s")
+        self.assertEqual(post(app, batch([3]), holdfast_stream="s", holdfast_after=2), 200)
+        self.assertEqual(self.effects(), [1, 2, 3])
 
     def test_the_tables_are_bounded_and_a_forgotten_identity_is_refused(self) -> None:
         self.enterContext(mock.patch.multiple("holdfast._tables", RANGES_MAX=20, STREAMS_MAX=3))
@@ -111,6 +171,12 @@ class SQLiteTest(ProgramTest):
             record(connection, entry)
             connection.commit()
 
+        def commits_in_sql(connection: Any, entry: holdfast.Entry) -> None:
+            record(connection, entry)
+            with contextlib.suppress(sqlite3.Error, psycopg.Error):
+                connection.execute("COMMIT")
+            connection.execute("BEGIN")
+
         def swallows(connection: Any, entry: holdfast.Entry) -> None:
             with contextlib.suppress(sqlite3.Error, psycopg.Error):
                 connection.execute("INSERT OR ROLLBACK INTO effects VALUES (1, 1), (1, 1)")
@@ -123,7 +189,7 @@ class SQLiteTest(ProgramTest):
         async def is_never_awaited(connection: Any, entry: holdfast.Entry) -> None:
             record(connection, entry)
 
-        for apply in commits, swallows, rolls_back, is_never_awaited:
+        for apply in commits, commits_in_sql, swallows, rolls_back, is_never_awaited:
             self.assertEqual(post(holdfast.Receiver(self.connect, apply), batch([1, 2])), 503, apply)
         busy = self.connect()
         app = holdfast.Receiver(busy, record)
@@ -184,6 +250,22 @@ class SQLiteTest(ProgramTest):
 
 class PostgresTest(SQLiteTest):
     server = "uvicorn --factory python_apps:asgi"
+    invalid = (
+        "INSERT INTO effects VALUES (1, 1), (1, 1)",
+        "INSERT INTO effects VALUES (1, true)",
+        "SELECT (SELECT generate_series(1, 2))",
+        "SELECT 'holdfast_guard'::int",
+        "SELECT repeat('x', 2000000000)",
+        "DO $$BEGIN RAISE 'connection lost';END$$",
+        "DO $$BEGIN RAISE SQLSTATE 'U0001';END$$",
+    )
+    unavailable = (
+        "SELECT * FROM missing",
+        "SET TRANSACTION READ ONLY; DELETE FROM effects",
+        "SELECT pg_terminate_backend(pg_backend_pid())",
+        "DO $$BEGIN RAISE data_corrupted;END$$",
+        "DO $$BEGIN RAISE lock_not_available;END$$",
+    )
 
     @classmethod
     def setUpClass(cls) -> None:
@@ -194,11 +276,40 @@ class PostgresTest(SQLiteTest):
             connection.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
         return self.settings
 
-    def test_a_connection_with_other_settings_commits_durably(self) -> None:
-        options = {"row_factory": psycopg.rows.dict_row, "options": "-c synchronous_commit=off"}
+    def test_a_batch_commits_durably_and_leaves_no_setting_behind(self) -> None:
+        options = {"row_factory": psycopg.rows.dict_row, "options": "-c synchronous_commit=off -c lock_timeout=7s"}
+        names, seen = ["synchronous_commit", "lock_timeout", "idle_in_transaction_session_timeout"], []
+
+        def observe(connection: Any, _: object) -> None:
+            seen.append([connection.execute(f"SHOW {name}").fetchone()[name] for name in names])
+
         with psycopg.connect(self.database, **options) as connection:
-            app = holdfast.Receiver(connection, record)
+            app = holdfast.Receiver(connection, observe)
             post(app, batch([1]), holdfast_stream="s")
             post(app, batch([1, 2]), holdfast_stream="s", holdfast_after=1)
-            self.assertEqual(self.effects(), [1, 2])
-            self.assertEqual(connection.execute("SHOW synchronous_commit").fetchone(), {"synchronous_commit": "on"})
+            observe(connection, None)
+        self.assertEqual(seen, [["on", "7s", "30s"], ["on", "7s", "30s"], ["off", "7s", "0"]])
+
+    def test_a_frozen_worker_makes_the_others_fail_and_then_loses_its_lock(self) -> None:
+        entered, release, threads = threading.Event(), threading.Event(), self.enterContext(ThreadPoolExecutor())
+        self.addCleanup(release.set)
+        frozen = holdfast.Receiver(self.connect, lambda *call: (record(*call), entered.set(), release.wait()))
+        self.enterContext(mock.patch.multiple("holdfast._postgres", LOCK_SECONDS=0.01, IDLE_SECONDS=2))
+        first, statuses = threads.submit(post, frozen, batch([1])), []
+        entered.wait()
+        until(lambda: statuses.append(post(self.app, batch([1]))) or statuses[-1] == 200)
+        release.set()
+        self.assertEqual((statuses[0], first.result(), self.effects()), (503, 503, [1]))
+
+    def test_receivers_share_a_session_of_a_pooler(self) -> None:
+        pooled = self.enterContext(pgbouncer(self.database))
+
+        def connect() -> Any:
+            return self.enterContext(contextlib.closing(psycopg.connect(pooled)))
+
+        def apply(connection: Any, entry: holdfast.Entry) -> None:
+            connection.execute("INSERT INTO effects VALUES (%s, %s)", [entry.position, entry.position])
+
+        apps = [holdfast.Receiver(connect, apply) for _ in range(2)]
+        self.assertEqual([post(apps[n % 2], batch([n]), holdfast_stream="s") for n in range(16)], [200] * 16)
+        self.assertEqual(self.effects(), list(range(16)))

@@ -1,13 +1,13 @@
-"""The service of the Python guide, under gunicorn in three regions, on three replicas."""
+"""The services of the Python guide, under real web servers in three regions, on three replicas."""
 
 import collections
 import contextlib
 import itertools
 import json
 import os
+import re
 import shutil
 import signal
-import sqlite3
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
@@ -16,17 +16,28 @@ from typing import NamedTuple
 
 import holdfast
 import httpx
-from harness import PROGRAMS, ROOT, Node, ProgramTest, free_port, tool, until
-from python_servers import WebServer
+import python_apps
+from harness import PROGRAMS, ROOT, SEED, Node, ProgramTest, free_port, tool, until
+from python_servers import WebServer, postgres
 
 REGIONS = ["us", "eu", "ap"]
-# The trigger also records an insert that the service ignores, so its primary key cannot hide a second delivery.
-SCHEMA = """
-    PRAGMA journal_mode = WAL;
-    CREATE TABLE orders (id TEXT PRIMARY KEY, item TEXT, count INTEGER);
-    CREATE TABLE effects (id TEXT);
-    CREATE TRIGGER effect BEFORE INSERT ON orders BEGIN INSERT INTO effects VALUES (new.id); END;
-"""
+SCHEMA = [
+    "CREATE TABLE orders (id TEXT PRIMARY KEY, item TEXT, count INTEGER)",
+    "CREATE TABLE effects (number INTEGER PRIMARY KEY, id TEXT)",
+]
+# Each region has two workers with one thread each, except under uvicorn, and so fewer threads than customers.
+CUSTOMERS = 3
+GUNICORN, UWSGI = "gunicorn observed_service:app", "uwsgi --master --module observed_service:app"
+# The service, its web server and its database.
+SETUPS = [
+    ("service:app", GUNICORN, "sqlite"),
+    ("service:app", f"{GUNICORN} --preload", "sqlite"),
+    ("service:app", UWSGI, "sqlite"),
+    ("fastapi_service:app", "uvicorn observed_service:app", "postgres"),
+    ("django_service:application", f"{GUNICORN} --preload", "postgres"),
+    ("django_service:application", UWSGI, "sqlite"),
+    ("fastapi_service:app", "uvicorn observed_service:app", "sqlite"),
+]
 
 
 class Admission(NamedTuple):
@@ -41,15 +52,26 @@ class Admission(NamedTuple):
 
 
 class GuideTest(ProgramTest):
-    def test_the_guide_shows_the_tested_service(self) -> None:
-        self.assertIn(
-            (ROOT / "Examples/Replicas/service.py").read_text(), (ROOT / "Documentation/Python.md").read_text()
-        )
+    def test_the_guide_shows_the_tested_services(self) -> None:
+        guide, examples = (ROOT / "Documentation/Python.md").read_text(), ROOT / "Examples/Replicas"
+        self.assertIn((examples / "service.py").read_text(), guide)
+        for heading, name in ("FastAPI", "fastapi_service.py"), ("Django", "django_service.py"):
+            excerpt = re.search(f"### {heading}.*?```python\n(.*?)\n```", guide, re.DOTALL)[1]
+            self.assertIn(excerpt, (examples / name).read_text())
 
 
 class ServiceTest(ProgramTest):
-    def setUp(self) -> None:
-        super().setUp()
+    """The seed selects one of the setups; HOLDFAST_THOROUGH runs all of them."""
+
+    def test_every_acknowledged_order_is_applied_once_and_in_order_and_one_region_writes_at_a_time(self) -> None:
+        for setup in SETUPS if os.environ.get("HOLDFAST_THOROUGH") else [SETUPS[SEED % len(SETUPS)]]:
+            with self.subTest(setup=setup):
+                self.doCleanups()
+                self.setUp()
+                self.start(*setup)
+                self.drill()
+
+    def start(self, service: str, server: str, engine: str) -> None:
         self.ports = {region: free_port() for region in REGIONS}
         (self.directory / "headers").write_text("Authorization: Bearer secret\n")
         options = [f"--region={region}=http://127.0.0.1:{port}/writes" for region, port in self.ports.items()]
@@ -64,10 +86,16 @@ class ServiceTest(ProgramTest):
             self.admin.post(f"/replay?region={region}", {"backoffBaseMs": 20, "backoffMaxMs": 100})
             place = self.directory / region
             place.mkdir()
-            self.databases[region] = self.enterContext(contextlib.closing(sqlite3.connect(place / "orders.sqlite", 60)))
-            self.databases[region].executescript(SCHEMA)
-            command = "gunicorn python_apps:observed_service() --threads 16"
-            self.servers[region] = WebServer(command, place, port, REGION=region, NODES=urls, RECEIVER_TOKEN="secret")
+            database = self.enterContext(postgres()) if engine == "postgres" else str(place / "orders.sqlite")
+            self.databases[region] = self.enterContext(contextlib.closing(python_apps.connect(database)))
+            for statement in ["PRAGMA journal_mode = WAL"] * (engine == "sqlite") + SCHEMA:
+                self.databases[region].execute(statement)
+            variables = {"SERVICE": service, "REGION": region, "NODES": urls, "RECEIVER_TOKEN": "secret"}
+            if service.startswith("django"):
+                variables["DATABASE"] = json.dumps(python_apps.django_settings(database))
+            else:
+                variables["DATABASE"] = python_apps.sqlalchemy_url(database)
+            self.servers[region] = WebServer(server, place, port, **variables)
             self.addCleanup(self.servers[region].stop)
         self.numbers = itertools.count()
         # Each acknowledged order, with the number of those that were acknowledged before it was sent.
@@ -91,8 +119,8 @@ class ServiceTest(ProgramTest):
                         if response.is_success:
                             self.acknowledged.append((order, earlier))
 
-        with ThreadPoolExecutor(6) as threads:
-            running = threads.map(order_from, 2 * list(self.ports.values()))
+        with ThreadPoolExecutor(CUSTOMERS * len(REGIONS)) as threads:
+            running = threads.map(order_from, CUSTOMERS * list(self.ports.values()))
             try:
                 self.wait_for_orders()
                 yield
@@ -139,7 +167,7 @@ class ServiceTest(ProgramTest):
         self.operate(f"/clear-resync?region={primary}")
         self.operate("/resume?region=ap")
 
-    def test_every_acknowledged_order_is_applied_once_and_in_order_and_one_region_writes_at_a_time(self) -> None:
+    def drill(self) -> None:
         with self.customers():
             # The restore will deliver these entries again, and will use all later positions again.
             self.operate("/pause?region=ap")
@@ -180,7 +208,7 @@ class ServiceTest(ProgramTest):
 
     def check(self) -> None:
         applied, *others = (
-            [order for (order,) in database.execute("SELECT id FROM effects ORDER BY rowid")]
+            [order for (order,) in database.execute("SELECT id FROM effects ORDER BY number")]
             for database in self.databases.values()
         )
         self.assertEqual(others, [applied, applied])

@@ -1,16 +1,16 @@
-"""Applies batches on one process's connection, once each and in order."""
+"""Applies the batches of one process, once each and in order."""
 
 import contextlib
-import sqlite3
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
 
 from . import _tables
-from ._database import Database, SQLite
+from ._causes import is_caused_by_write
+from ._database import LOCK_SECONDS, Application, Database, Source, Value
 from ._errors import Error, Rejected, Unavailable
+from ._stray_writes import StrayWrites
 from ._writes import Entry
 
 # A commit in this process wakes the batches that wait. Those of other workers are seen only by polling.
@@ -18,77 +18,98 @@ POLL_SECONDS = 0.01
 HOLD_SECONDS_MAX = 20
 
 
-def driver_for(connection: object) -> Database:
-    if isinstance(connection, sqlite3.Connection):
-        return SQLite(connection)
-    if (psycopg := sys.modules.get("psycopg")) and isinstance(connection, psycopg.Connection):
-        from ._postgres import Postgres
-
-        return Postgres(connection)
-    raise TypeError(f"A receiver needs a sqlite3.Connection or a psycopg.Connection, not {type(connection).__name__}.")
-
-
 class Applier:
-    def __init__(
-        self, connect: Callable[[], object], owns_connection: bool, apply: Callable[[Any, Entry], object]
-    ) -> None:
-        self._connect, self._owns_connection, self._apply = connect, owns_connection, apply
-        # The condition gives the connection to one thread at a time.
-        self._turn = threading.Condition()
-        self._database: Database | None = None
+    def __init__(self, source: Source, stray_writes: StrayWrites) -> None:
+        self._source, self._stray_writes = source, stray_writes
+        # The lock gives the source to one thread at a time.
+        self._lock = threading.Lock()
+        self._has_tables = False
+        # Each commit sets this event and replaces it.
+        self._committed = threading.Event()
 
     def close(self) -> None:
-        with self._turn:
-            database, self._database = self._database, None
-            if database and self._owns_connection:
-                database.close()
+        with self._lock:
+            self._disconnect()
 
     def wait_for(self, stream: str, position: int, patience: float) -> bool:
         """Returns whether the stream has reached the position; gives up after `patience` seconds without progress."""
         started = progressed = time.monotonic()
         known = -1
-        with self._turn:
-            while True:
-                with self._connected() as database:
-                    current, now = _tables.stream_position(database, stream), time.monotonic()
-                if current >= position:
-                    return True
-                if current > known:
-                    known, progressed = current, now
-                if now - progressed >= patience or now - started >= HOLD_SECONDS_MAX:
-                    return False
-                self._turn.wait(POLL_SECONDS)
+        while True:
+            with self._connected():
+                committed = self._committed
+                current = self._run(lambda database, _: _tables.stream_position(database, stream), is_writing=False)
+            if current >= position:
+                return True
+            now = time.monotonic()
+            if current > known:
+                known, progressed = current, now
+            if now - progressed >= patience or now - started >= HOLD_SECONDS_MAX:
+                return False
+            committed.wait(POLL_SECONDS)
 
     def commit(self, entries: Sequence[Entry], epoch: int, stream: str = "") -> int:
         """Applies the new entries in one transaction, and returns their number."""
-        with self._turn, self._connected() as database:
-            new: list[Entry] = []
+        # A rejection can make a dead letter, so only `apply` and the constraints of its commit can cause one. This has
+        # the new entries only during those two steps.
+        suspects: list[Entry] = []
+
+        def work(database: Database, application: Application) -> int:
+            _tables.lock(database, epoch)
+            claim = _tables.Claim(database, entries)
+            if claim.new:
+                with database.refusing_commits(), self._stray_writes.watching(), application as apply:
+                    suspects[:] = claim.new
+                    for entry in claim.new:
+                        apply(entry)
+                        database.check_transaction()
+                suspects.clear()
+                # The identities come last, so that no commit inside `apply` could store them without their effects.
+                claim.store()
+            if stream and entries:
+                _tables.advance_stream(database, stream, entries[-1].position)
+            suspects[:] = claim.new
+            return len(claim.new)
+
+        outside = sys.exception()
+        with self._connected():
             try:
-                with database.transaction():
-                    _tables.lock(database, epoch)
-                    if stream and entries:
-                        _tables.advance_stream(database, stream, entries[-1].position)
-                    new = _tables.claim(database, entries)
-                    database.apply_each(self._apply, new)
+                count = self._run(work, is_writing=True)
             except Exception as error:
-                # A rejection can make a dead letter, so only `apply` and the constraints of its commit can cause one.
-                if not new or isinstance(error, (Error, OSError, MemoryError, *database.transient_errors)):
+                if not suspects or isinstance(error, Error) or not is_caused_by_write(error, outside):
                     raise
-                where = f"positions {new[0].position} to {new[-1].position} of region '{new[0].region}'"
+                where = f"positions {suspects[0].position} to {suspects[-1].position} of region '{suspects[0].region}'"
                 raise Rejected(f"Rolled back {where}: {type(error).__name__}: {error}", "applyFailed") from error
-            self._turn.notify_all()
-            return len(new)
+            committed, self._committed = self._committed, threading.Event()
+        committed.set()
+        return count
+
+    def _run(self, work: Callable[[Database, Application], Value], *, is_writing: bool) -> Value:
+        def in_transaction(database: Database, application: Application) -> Value:
+            with database.transaction(is_writing=is_writing):
+                return work(database, application)
+
+        return self._source.run(in_transaction)
 
     @contextlib.contextmanager
-    def _connected(self) -> Iterator[Database]:
-        """Connects if necessary. After a failure of the database, the next call connects again."""
+    def _connected(self) -> Iterator[None]:
+        """Takes the source, and creates the tables. After a failure of the database, the next call connects again."""
+        if not self._lock.acquire(timeout=LOCK_SECONDS):
+            raise Unavailable(f"The receiver has been busy with another batch for {LOCK_SECONDS} s.", "database")
         try:
-            if self._database is None:
-                self._database = driver_for(self._connect())
-                self._database.prepare(_tables.TABLES)
-            yield self._database
+            if not self._has_tables:
+                self._run(lambda database, _: database.create(_tables.TABLES), is_writing=True)
+                self._has_tables = True
+            yield
         except Rejected:
             raise
         except Exception as error:
-            self.close()
+            with contextlib.suppress(Exception):
+                self._disconnect()
             raise Unavailable(f"The receiver cannot commit: {error}", "database") from error
+        finally:
+            self._lock.release()
+
+    def _disconnect(self) -> None:
+        self._has_tables = False
+        self._source.close()

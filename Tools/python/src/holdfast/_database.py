@@ -1,34 +1,49 @@
-"""The differences between database drivers, and the driver for SQLite."""
+"""The interfaces between the receiver and a database: where its transactions come from, and how it runs statements."""
 
-import contextlib
-import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Protocol
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any, Protocol, TypeVar
 
 from ._errors import Unavailable
 from ._writes import Entry
 
+Value = TypeVar("Value")
+Apply = Callable[[Any, Entry], object]
+# Inside its block, the function that it yields calls the user's `apply` for one entry.
+Application = AbstractContextManager[Callable[[Entry], object]]
+
+# How long a batch waits for a lock that another thread or worker holds.
+LOCK_SECONDS = 5
+
 
 class Database(Protocol):
-    """One connection. Statements use `?` for their parameters."""
+    """SQLite or PostgreSQL, on one connection of its driver. Statements use `?` for their parameters."""
 
-    transient_errors: tuple[type[Exception], ...]
-    """The errors that do not follow from a write, such as a deadlock, a lost connection or a full disk."""
+    def transaction(self, *, is_writing: bool) -> AbstractContextManager[object]:
+        """The part of a transaction that is specific to the database. Use it inside `Source.run`."""
 
-    def prepare(self, tables: Mapping[str, str]) -> None:
-        """Makes commits durable, and creates the missing tables from their names and columns."""
+    def create(self, tables: Mapping[str, str]) -> None:
+        """Creates the missing tables from their names and columns."""
 
     def query(self, statement: str, *parameters: object) -> list[Any]: ...
 
-    def execute_many(self, statement: str, rows: Iterable[Sequence[object]]) -> None: ...
+    def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None: ...
 
-    def transaction(self) -> contextlib.AbstractContextManager[object]:
-        """Commits when the block ends, or rolls back and raises."""
+    def refusing_commits(self) -> AbstractContextManager[object]:
+        """Makes every commit inside the block fail."""
 
-    def apply_each(self, apply: Callable[[Any, Entry], object], entries: Iterable[Entry]) -> None:
-        """Calls the user's function, and raises if that tries to end the transaction."""
+    def check_transaction(self) -> None:
+        """Raises if the user's function has ended the transaction."""
 
-    def close(self) -> None: ...
+
+class Source(Protocol):
+    """The receiver's own connection, a SQLAlchemy engine or a Django database. One thread uses it at a time."""
+
+    def run(self, work: Callable[[Database, Application], Value]) -> Value:
+        """Calls `work` in a transaction, which commits if it returns."""
+
+    def close(self) -> None:
+        """Closes the connection that it has opened, if any. The next call of `run` connects again."""
 
 
 def misuse(message: str) -> Unavailable:
@@ -36,70 +51,4 @@ def misuse(message: str) -> Unavailable:
     return Unavailable(message, "invalidConfiguration")
 
 
-IN_TRANSACTION = (
-    "The receiver's connection has an open transaction. Commit it, and use the connection for nothing else."
-)
 ENDED_TRANSACTION = "'apply' must not commit, roll back, or catch an error that ends the transaction."
-
-
-class SQLite:
-    transient_errors: tuple[type[Exception], ...] = (sqlite3.OperationalError,)
-
-    def __init__(self, connection: sqlite3.Connection) -> None:
-        self._connection = connection
-
-    def prepare(self, tables: Mapping[str, str]) -> None:
-        with self.transaction():
-            for name, columns in tables.items():
-                self.query(f"CREATE TABLE IF NOT EXISTS {name} ({columns})")
-        # With a rollback journal, FULL does not sync the deletion of the journal, which is the commit. In WAL mode,
-        # EXTRA is the same as FULL.
-        self.query("PRAGMA synchronous = EXTRA")
-
-    def query(self, statement: str, *parameters: object) -> list[Any]:
-        try:
-            cursor = self._connection.cursor()
-        except sqlite3.ProgrammingError as error:
-            raise misuse(f"{error} Give the receiver an open connection with check_same_thread=False.") from error
-        cursor.row_factory = None
-        return cursor.execute(statement, parameters).fetchall()
-
-    def execute_many(self, statement: str, rows: Iterable[Sequence[object]]) -> None:
-        self._connection.executemany(statement, rows)
-
-    @contextlib.contextmanager
-    def transaction(self) -> Iterator[None]:
-        if self._connection.in_transaction:
-            raise misuse(IN_TRANSACTION)
-        self.query("BEGIN IMMEDIATE")
-        try:
-            yield
-            self.query("COMMIT")
-        finally:
-            if self._connection.in_transaction:
-                self.query("ROLLBACK")
-
-    def apply_each(self, apply: Callable[[Any, Entry], object], entries: Iterable[Entry]) -> None:
-        # `with connection:` and executescript() commit, which would store an effect without its identity.
-        is_denied = False
-
-        def authorize(action: int, *_: object) -> int:
-            nonlocal is_denied
-            is_denied |= action == sqlite3.SQLITE_TRANSACTION
-            return sqlite3.SQLITE_DENY if is_denied else sqlite3.SQLITE_OK
-
-        self._connection.set_authorizer(authorize)
-        try:
-            for entry in entries:
-                apply(self._connection, entry)
-                if not self._connection.in_transaction:
-                    raise misuse(ENDED_TRANSACTION)
-        finally:
-            self._connection.set_authorizer(None)
-            if is_denied:
-                raise misuse(ENDED_TRANSACTION)
-
-    def close(self) -> None:
-        # A connection that is bound to another thread is closed by the garbage collector instead.
-        with contextlib.suppress(sqlite3.ProgrammingError):
-            self._connection.close()

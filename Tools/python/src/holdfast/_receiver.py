@@ -5,7 +5,6 @@ import hmac
 import http
 import inspect
 import logging
-import os
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -13,11 +12,13 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 
 import zstandard
 
-from ._applier import Applier, driver_for
+from ._applier import Applier
 from ._client import Batch
 from ._database import misuse
 from ._errors import Error, Rejected
 from ._process import PerProcess
+from ._sources import Connectable, DjangoDatabase, source_factory
+from ._stray_writes import StrayWrites
 from ._transport import bearer
 from ._writes import Entry, decode_entries, unsigned
 
@@ -36,38 +37,29 @@ Message = MutableMapping[str, Any]
 class Receiver:
     """A WSGI application that applies a queue to SQLite or PostgreSQL exactly once, in order. `asgi` is its ASGI form.
 
-    `connection` is a connection of sqlite3 or psycopg that nothing else uses, or a function that opens one. With a
-    function, the receiver reconnects after a failure, and each forked worker gets its own connection. Any number of
-    workers can share the database.
+    `connection` is a SQLAlchemy engine, a `DjangoDatabase`, a function that opens a connection of sqlite3 or psycopg,
+    or such a connection that nothing else uses. Except with the last, the receiver reconnects after a failure, and each
+    forked worker gets its own connection. Any number of workers can share the database.
 
-    `apply(connection, entry)` makes your change. It runs once for each new entry, in the transaction that records the
-    identities of the batch, so it must not commit. If it raises, the whole batch is rolled back and sent again.
+    `apply(connection, entry)` makes your change. With an engine, its first argument is a `Session`. It runs once for
+    each new entry, in the transaction that records the identities of the batch, so it must not commit. If it raises,
+    the whole batch is rolled back and sent again.
 
     With `token`, requests need the header `Authorization: Bearer TOKEN`. Without it, anyone who can connect can write.
     """
 
-    def __init__(self, connection: object, apply: Callable[[Any, Entry], object], *, token: str | None = None) -> None:
-        creator = os.getpid()
-
-        def given_connection() -> object:
-            if os.getpid() != creator:
-                raise misuse("Its connection was opened before a fork. Pass it a function that opens one instead.")
-            return connection
-
+    def __init__(
+        self, connection: Connectable, apply: Callable[[Any, Entry], object], *, token: str | None = None
+    ) -> None:
         def checked_apply(database: object, entry: Entry) -> None:
             # The body of such a function has not run, and the write would be acknowledged without any effect.
             result = apply(database, entry)
             if result is not None and (inspect.isawaitable(result) or inspect.isgenerator(result)):
                 raise misuse("'apply' must be a plain function, without 'async' or 'yield'.")
 
-        connect: Callable[[], object]
-        # A connection of sqlite3 is callable too.
-        if callable(connection) and not hasattr(connection, "cursor"):
-            connect = connection
-        else:
-            driver_for(connection)
-            connect = given_connection
-        self._applier = PerProcess(lambda: Applier(connect, connect is connection, checked_apply))
+        create_source = source_factory(connection, checked_apply)
+        stray_writes = StrayWrites(connection.alias if isinstance(connection, DjangoDatabase) else None)
+        self._applier = PerProcess(lambda: Applier(create_source(), stray_writes))
         self._authorization = None if token is None else bearer(token).encode()
         self.asgi = _ASGI(self)
 

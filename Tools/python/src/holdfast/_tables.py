@@ -4,7 +4,8 @@ holdfast_applied has the format and the limits of AppliedTable.swift. Numbers ar
 """
 
 import bisect
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 
 from ._database import Database
 from ._errors import Rejected
@@ -20,6 +21,7 @@ TABLES = {
 RANGE, FLOOR, EPOCH = 0, 1, 2
 RANGES_MAX, INCARNATIONS_MAX, STREAMS_MAX = 65_536, 16, 256
 MODULUS = 1 << 64
+SELECT_ROWS = "SELECT kind, incarnation, first, last FROM holdfast_applied WHERE origin = ?"
 
 # The kind, the incarnation, and the first and last sequence number.
 Row = tuple[int, int, int, int]
@@ -34,31 +36,66 @@ def lock(database: Database, epoch: int) -> None:
     database.query(statement, EPOCH, _signed(epoch))
 
 
-def claim(database: Database, entries: Iterable[Entry]) -> list[Entry]:
-    """Records the identities as applied, and returns the entries that were not applied before, in order."""
-    origins: dict[str, _Applied] = {}
-    new = []
-    for entry in entries:
-        origin = entry.identity.origin
-        if origin not in origins:
-            found = database.query(
-                "SELECT kind, incarnation, first, last FROM holdfast_applied WHERE origin = ?", origin
-            )
-            origins[origin] = _Applied(
-                {(row[0], row[1] % MODULUS, row[2] % MODULUS, row[3] % MODULUS) for row in found}
-            )
-        if origins[origin].insert(entry.identity):
-            new.append(entry)
+class Claim:
+    """Finds the entries of a batch that were not applied before. `store` then records their identities."""
+
+    def __init__(self, database: Database, entries: Sequence[Entry]) -> None:
+        self._database = database
+        numbers: dict[str, dict[int, list[int]]] = defaultdict(lambda: defaultdict(list))
+        for entry in entries:
+            origin, incarnation, sequence = entry.identity
+            numbers[origin][incarnation].append(sequence)
+        self._origins = {origin: _Applied(_rows_near(database, origin, numbers[origin])) for origin in numbers}
+        self.new = [entry for entry in entries if self._origins[entry.identity.origin].insert(entry.identity)]
+
+    def store(self) -> None:
+        rows = {origin: applied.rows() for origin, applied in self._origins.items()}
+        _replace(self._database, {origin: (applied.stored, rows[origin]) for origin, applied in self._origins.items()})
+        for origin, applied in self._origins.items():
+            if _is_due_for_trimming(applied.stored, rows[origin]):
+                whole = _Applied(_unsigned(self._database.query(SELECT_ROWS, origin)))
+                whole.trim()
+                _replace(self._database, {origin: (whole.stored, whole.rows())})
+
+
+def _rows_near(database: Database, origin: str, sequences: Mapping[int, list[int]]) -> set[Row]:
+    """Reads the origin's floor, and the ranges that can contain or touch these numbers of each incarnation."""
+    rows: set[Row] = set()
+    ranges = f"{SELECT_ROWS} AND kind = {RANGE} AND incarnation = ? AND first BETWEEN ? AND ?"
+    for incarnation, numbers in sequences.items():
+        parts: list[str] = [f"{SELECT_ROWS} AND kind = {FLOOR}"]
+        parameters: list[object] = [origin]
+        for part, first, last in (
+            (f"SELECT * FROM ({ranges} ORDER BY first DESC LIMIT 1) AS below", 0, min(numbers) - 1),
+            (ranges, min(numbers), max(numbers) + 1),
+        ):
+            # The upper half of the unsigned numbers is stored below the lower half.
+            for low, high in (first, min(last, MODULUS // 2 - 1)), (max(first, MODULUS // 2), min(last, MODULUS - 1)):
+                if low <= high:
+                    parts.append(part)
+                    parameters += [origin, _signed(incarnation), _signed(low), _signed(high)]
+        rows |= _unsigned(database.query(" UNION ALL ".join(parts), *parameters))
+    return rows
+
+
+def _is_due_for_trimming(before: set[Row], after: set[Row]) -> bool:
+    """Trimming reads all rows of an origin, so it follows only a new incarnation, and a sample of the new ranges."""
+    known = {row[1] for row in before if row[0] == RANGE}
+    added, sample = after - before, max(1, RANGES_MAX // 64)
+    return any(row[1] not in known or (len(after) > len(before) and hash(row) % sample == 0) for row in added)
+
+
+def _replace(database: Database, changes: Mapping[str, tuple[set[Row], set[Row]]]) -> None:
+    """Replaces the old rows of each origin by the new ones."""
     removed, added = [], []
-    for origin, applied in origins.items():
-        rows = applied.trimmed_rows()
-        removed += [(origin, *map(_signed, row[:3])) for row in applied.stored - rows]
-        added += [(origin, *map(_signed, row)) for row in rows - applied.stored]
-    database.execute_many(
-        "DELETE FROM holdfast_applied WHERE origin = ? AND kind = ? AND incarnation = ? AND first = ?", removed
-    )
-    database.execute_many("INSERT INTO holdfast_applied VALUES (?, ?, ?, ?, ?)", added)
-    return new
+    for origin, (old, new) in changes.items():
+        removed += [(origin, *map(_signed, row[:3])) for row in old - new]
+        added += [(origin, *map(_signed, row)) for row in new - old]
+    if removed:
+        statement = "DELETE FROM holdfast_applied WHERE origin = ? AND kind = ? AND incarnation = ? AND first = ?"
+        database.execute_many(statement, removed)
+    if added:
+        database.execute_many("INSERT INTO holdfast_applied VALUES (?, ?, ?, ?, ?)", added)
 
 
 def stream_position(database: Database, stream: str) -> int:
@@ -84,8 +121,12 @@ def _signed(number: int) -> int:
     return number - MODULUS if number >= MODULUS // 2 else number
 
 
+def _unsigned(rows: Iterable[Row]) -> set[Row]:
+    return {(row[0], row[1] % MODULUS, row[2] % MODULUS, row[3] % MODULUS) for row in rows}
+
+
 class _Applied:
-    """The applied identities of one origin, as ranges of sequence numbers.
+    """Some or all of the applied identities of one origin, as ranges of sequence numbers.
 
     A highest number would not do: concurrent appends and retried dead letters arrive out of numerical order.
     """
@@ -117,13 +158,16 @@ class _Applied:
         ranges[start:end] = [(incarnation, first, last)]
         return True
 
-    def trimmed_rows(self) -> set[Row]:
-        """The rows to store. A floor replaces the lowest ranges beyond the limits."""
-        ranges, floor = self._ranges, self._floor
+    def trim(self) -> None:
+        """Replaces the lowest ranges beyond the limits by a floor. This needs all rows of the origin."""
+        ranges = self._ranges
         oldest_kept = sorted({each[0] for each in ranges})[-INCARNATIONS_MAX:][0]
         excess = max(len(ranges) - RANGES_MAX, bisect.bisect(ranges, (oldest_kept, -1, -1)))
         if excess:
             incarnation, _, last = ranges[excess - 1]
-            floor = max(floor or (0, 0), (incarnation, last))
-        rows = {(RANGE, *each) for each in ranges[excess:]}
-        return rows | {(FLOOR, floor[0], 0, floor[1])} if floor else rows
+            self._floor = max(self._floor or (0, 0), (incarnation, last))
+            del ranges[:excess]
+
+    def rows(self) -> set[Row]:
+        rows = {(RANGE, *each) for each in self._ranges}
+        return rows | {(FLOOR, self._floor[0], 0, self._floor[1])} if self._floor else rows

@@ -1,0 +1,210 @@
+"""holdfast.Receiver with SQLAlchemy and with Django, on SQLite and on PostgreSQL."""
+
+import contextlib
+import multiprocessing
+import sys
+import tempfile
+import unittest
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import django
+import holdfast
+import python_apps
+import sqlalchemy
+from django.db import connections, models, transaction
+from python_servers import postgres
+from sqlalchemy import orm
+from test_python_receiver import batch, post
+
+DATABASES: dict[str, str] = {}
+SCHEMA = "CREATE TABLE effects (number INTEGER PRIMARY KEY, value INTEGER UNIQUE CHECK (value > 0))"
+
+
+def setUpModule() -> None:
+    global DjangoEffect
+    DATABASES["sqlite"] = f"{unittest.enterModuleContext(tempfile.TemporaryDirectory())}/eu.sqlite"
+    DATABASES["postgres"] = unittest.enterModuleContext(postgres())
+    aliases = {name: python_apps.django_settings(database) for name, database in DATABASES.items()}
+    django.conf.settings.configure(
+        DATABASES={"default": {}, "manual": aliases["postgres"] | {"AUTOCOMMIT": False}} | aliases
+    )
+    django.setup()
+
+    class DjangoEffect(models.Model):
+        number, value = models.IntegerField(primary_key=True), models.IntegerField()
+
+        class Meta:
+            app_label, db_table = "test", "effects"
+
+
+class Base(orm.DeclarativeBase):
+    pass
+
+
+class Effect(Base):
+    __tablename__ = "effects"
+    number: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+    value: orm.Mapped[int]
+
+
+class ORMChecks:
+    """A subclass has `setups`, which yields the name of a database and the receiver's argument for it."""
+
+    def for_each_setup(self, check: Callable[[Any], None]) -> None:
+        for name, source in self.setups():
+            self.database = DATABASES[name]
+            with self.subTest(source=source), contextlib.closing(python_apps.connect(self.database)) as self.observer:
+                for table in "effects", "holdfast_applied", "holdfast_streams":
+                    self.observer.execute(f"DROP TABLE IF EXISTS {table}")
+                self.observer.execute(SCHEMA)
+                try:
+                    check(source)
+                finally:
+                    self.doCleanups()
+
+    def receiver(self, source: object, apply: Callable[[Any, holdfast.Entry], object]) -> holdfast.Receiver:
+        return self.enterContext(contextlib.closing(holdfast.Receiver(source, apply)))
+
+    def effects(self) -> list[int]:
+        return [value for (value,) in self.observer.execute("SELECT value FROM effects ORDER BY number")]
+
+    def test_a_batch_commits_with_its_identities_or_not_at_all(self) -> None:
+        def check(source: object) -> None:
+            app, invalid = self.receiver(source, self.record), batch([3], value="-3")
+            with self.assertNoLogs("holdfast"):
+                self.assertEqual(post(app, batch([1]), holdfast_stream="s"), 200)
+            self.assertEqual((post(app, batch([2]) + invalid), self.effects()), (422, [1]))
+            self.assertEqual(post(app, batch([1, 2, 3]), holdfast_stream="s", holdfast_after=1), 200)
+            self.assertEqual(self.effects(), [1, 2, 3])
+            self.observer.execute("ALTER TABLE effects RENAME TO away")
+            self.assertEqual(post(app, batch([4])), 503)
+            self.observer.execute("ALTER TABLE away RENAME TO effects")
+            self.assertEqual((post(app, batch([4])), self.effects()), (200, [1, 2, 3, 4]))
+
+        self.for_each_setup(check)
+
+    def test_a_savepoint_confines_an_error(self) -> None:
+        def check(source: object) -> None:
+            body = batch([1]) + batch([2], value="1") + batch([3])
+            self.assertEqual((post(self.receiver(source, self.record_unless_present), body)), 200)
+            self.assertEqual(self.effects(), [1, 3])
+
+        self.for_each_setup(check)
+
+    def test_a_function_that_escapes_the_transaction_changes_nothing(self) -> None:
+        def check(source: object) -> None:
+            for number, escape in enumerate(self.escapes(source)):
+                app = self.receiver(source, lambda *call, escape=escape: (self.record(*call), escape(*call)))
+                self.assertEqual((post(app, batch([1, 2])), self.effects()), (503, []), number)
+            self.assertEqual((post(self.receiver(source, self.record), batch([1, 2])), self.effects()), (200, [1, 2]))
+
+        self.for_each_setup(check)
+
+    def test_a_forked_child_and_a_restart_of_the_database_need_new_connections(self) -> None:
+        def check(source: object) -> None:
+            app = self.receiver(source, self.record)
+            is_postgres = self.database == DATABASES["postgres"]
+            post(app, batch([1]))
+            if is_postgres:
+                self.observer.execute("ALTER TABLE effects ADD session INTEGER DEFAULT pg_backend_pid()")
+            child = multiprocessing.get_context("fork").Process(target=lambda: sys.exit(post(app, batch([2]))))
+            child.start()
+            child.join()
+            self.assertEqual(child.exitcode, 200)
+            if is_postgres:
+                post(app, batch([3]))
+                sessions = self.observer.execute("SELECT count(DISTINCT session) FROM effects WHERE value > 1")
+                self.assertEqual(sessions.fetchone(), (2,))
+                self.observer.execute("SELECT pg_terminate_backend(session, 60000) FROM effects WHERE value = 3")
+                self.assertEqual([post(app, batch([4])) for _ in range(2)], [503, 200])
+
+        self.for_each_setup(check)
+
+
+class SQLAlchemyTest(ORMChecks, unittest.TestCase):
+    def setups(self) -> Iterator[tuple[str, object]]:
+        modern = [{"connect_args": {"autocommit": mode}} for mode in (False, True) if sys.version_info >= (3, 12)]
+        for name, driver, options in [
+            *[("sqlite", "", each) for each in [{}, {"isolation_level": "AUTOCOMMIT"}, *modern]],
+            ("postgres", "psycopg", {}),
+            ("postgres", "psycopg2", {}),
+            ("postgres", "psycopg2", {"isolation_level": "AUTOCOMMIT"}),
+        ]:
+            engine = sqlalchemy.create_engine(python_apps.sqlalchemy_url(DATABASES[name], driver), **options)
+            yield name, engine
+            engine.dispose()
+
+    def record(self, session: orm.Session, entry: holdfast.Entry) -> None:
+        session.add(Effect(number=session.query(Effect).count(), value=int(entry.value)))
+
+    def record_unless_present(self, session: orm.Session, entry: holdfast.Entry) -> None:
+        with contextlib.suppress(sqlalchemy.exc.IntegrityError), session.begin_nested():
+            self.record(session, entry)
+
+    def escapes(self, engine: Any) -> list[Callable[..., object]]:
+        def swallow(session: orm.Session, entry: holdfast.Entry) -> None:
+            with contextlib.suppress(sqlalchemy.exc.IntegrityError):
+                self.record(session, entry)
+                session.flush()
+
+        return [
+            swallow,
+            lambda session, _: session.commit(),
+            lambda session, _: session.begin(),
+            lambda session, _: session.rollback(),
+            lambda session, _: session.close(),
+            lambda session, _: session.connection().commit(),
+            lambda session, _: session.execute(sqlalchemy.text("COMMIT")),
+            lambda *call: self.record(self.enterContext(orm.Session(engine)), call[1]),
+        ]
+
+    def test_a_commit_beside_a_plain_connection_gets_a_warning(self) -> None:
+        engine = sqlalchemy.create_engine("sqlite://")
+        app = self.receiver(lambda: python_apps.connect(":memory:"), lambda *_: orm_commit())
+
+        def orm_commit() -> None:
+            with engine.begin():
+                pass
+
+        with self.assertLogs("holdfast") as log:
+            post(app, batch([1, 2]))
+        engine.dispose()
+        self.assertEqual(["through SQLAlchemy" in line for line in log.output], [True])
+
+
+class DjangoTest(ORMChecks, unittest.TestCase):
+    def setups(self) -> Iterator[tuple[str, object]]:
+        for name, alias in ("sqlite", "sqlite"), ("postgres", "postgres"), ("postgres", "manual"):
+            yield name, holdfast.DjangoDatabase(alias)
+
+    def record(self, connection: Any, entry: holdfast.Entry) -> None:
+        effects = DjangoEffect.objects.using(connection.alias)
+        effects.create(number=effects.count(), value=int(entry.value))
+
+    def record_unless_present(self, connection: Any, entry: holdfast.Entry) -> None:
+        with contextlib.suppress(django.db.IntegrityError), transaction.atomic(connection.alias):
+            self.record(connection, entry)
+
+    def escapes(self, database: Any) -> list[Callable[..., object]]:
+        def swallow(connection: Any, entry: holdfast.Entry) -> None:
+            with contextlib.suppress(django.db.IntegrityError):
+                self.record(connection, entry)
+
+        return [
+            swallow,
+            lambda *_: transaction.commit(database.alias),
+            lambda *_: transaction.rollback(database.alias),
+            lambda _, entry: transaction.set_rollback(entry.position == 2, database.alias),
+            lambda connection, _: connection.close(),
+            lambda connection, _: connection.cursor().execute("COMMIT"),
+        ]
+
+    def test_a_write_beside_a_plain_connection_gets_a_warning(self) -> None:
+        self.addCleanup(connections.close_all)
+        app = self.receiver(
+            lambda: python_apps.connect(":memory:"), lambda *_: connections["sqlite"].cursor().execute("ANALYZE")
+        )
+        with self.assertLogs("holdfast") as log:
+            post(app, batch([1, 2]))
+        self.assertEqual(["through Django" in line for line in log.output], [True])

@@ -1,0 +1,44 @@
+"""Transactions on a database of Django. This module is imported only for such a database, as Django is optional."""
+
+import contextlib
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+from django.db import connections, transaction
+
+from ._connection import database_on
+from ._database import ENDED_TRANSACTION, Application, Apply, Database, Value, misuse
+from ._writes import Entry
+
+
+class DjangoSource:
+    """Works in a thread of its own, and so on a connection of its own.
+
+    The connection of a request's thread may be inside ATOMIC_REQUESTS, or inherited from before a fork.
+    """
+
+    def __init__(self, alias: str, apply: Apply) -> None:
+        self._alias, self._apply = alias, apply
+        self._thread = ThreadPoolExecutor(1, "holdfast-django")
+
+    def run(self, work: Callable[[Database, Application], Value]) -> Value:
+        return self._thread.submit(self._run, work).result()
+
+    def close(self) -> None:
+        self._thread.submit(connections.close_all).result()
+
+    def _run(self, work: Callable[[Database, Application], Value]) -> Value:
+        with connections[self._alias].cursor() as cursor:
+            database = database_on(cursor.connection)
+        # With the setting AUTOCOMMIT off, atomic() would not commit.
+        if not transaction.get_autocommit(self._alias):
+            transaction.commit(self._alias)
+            transaction.set_autocommit(True, self._alias)
+        with transaction.atomic(self._alias, durable=True):
+            return work(database, contextlib.nullcontext(self._apply_entry))
+
+    def _apply_entry(self, entry: Entry) -> None:
+        self._apply(connections[self._alias], entry)
+        # After a swallowed error of the ORM, atomic() would roll back without raising.
+        if transaction.get_rollback(self._alias):
+            raise misuse(ENDED_TRANSACTION)

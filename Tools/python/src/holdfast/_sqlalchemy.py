@@ -1,0 +1,86 @@
+"""Transactions on a SQLAlchemy engine. This module is imported only for an engine, because SQLAlchemy is optional."""
+
+import contextlib
+import threading
+from collections.abc import Callable, Iterator
+
+from sqlalchemy import Connection, Engine, event
+from sqlalchemy.orm import Session, SessionTransaction
+
+from ._connection import database_on
+from ._database import ENDED_TRANSACTION, Application, Apply, Database, Value, misuse
+from ._process import current_process
+from ._writes import Entry
+
+DRIVERS = ("pysqlite", "psycopg", "psycopg2")
+# `pool` is that of the engine whose batch this thread is applying.
+_applying = threading.local()
+
+
+def engine_source_factory(engine: Engine, apply: Apply) -> Callable[[], "EngineSource"]:
+    if engine.driver not in DRIVERS or engine.dialect.is_async:
+        raise TypeError(f"A receiver needs a synchronous engine with one of {', '.join(DRIVERS)}, not {engine.driver}.")
+    if not event.contains(engine, "begin", _refuse_second_connection):
+        event.listen(engine, "begin", _refuse_second_connection)
+    creator = current_process()
+
+    def create() -> EngineSource:
+        if current_process() != creator:
+            # The pool may hold connections from before the fork, which the parent and its other children also have.
+            engine.dispose(close=False)
+        return EngineSource(engine, apply)
+
+    return create
+
+
+def _refuse_second_connection(connection: Connection) -> None:
+    if connection.engine.pool is getattr(_applying, "pool", None):
+        raise misuse("'apply' must use the session that it is given. Another one is outside the batch's transaction.")
+
+
+class _BatchSession(Session):
+    def begin(self, nested: bool = False) -> SessionTransaction:
+        if not nested:
+            raise misuse("'apply' already runs in a transaction. For a savepoint, use session.begin_nested().")
+        return super().begin(nested)
+
+    def commit(self) -> None:
+        raise misuse(ENDED_TRANSACTION)
+
+
+class EngineSource:
+    def __init__(self, engine: Engine, apply: Apply) -> None:
+        self._engine, self._apply = engine, apply
+
+    def run(self, work: Callable[[Database, Application], Value]) -> Value:
+        with self._engine.connect() as connection:
+            driver = connection.connection.driver_connection
+            # On an engine with the isolation level AUTOCOMMIT, begin() would have no effect.
+            if connection.dialect.name != "sqlite" and getattr(driver, "autocommit", False):
+                connection.execution_options(isolation_level="READ COMMITTED")
+            with connection.begin():
+                return work(database_on(driver), self._application(connection))
+
+    @contextlib.contextmanager
+    def _application(self, connection: Connection) -> Iterator[Callable[[Entry], None]]:
+        # After a failed flush, the session rolls back only to its savepoint, so it never leaves the transaction.
+        with _BatchSession(connection, join_transaction_mode="create_savepoint") as session:
+            transaction = Session.begin(session)
+
+            def apply(entry: Entry) -> None:
+                self._apply(session, entry)
+                if session.get_transaction() is not transaction or not session.is_active:
+                    raise misuse(ENDED_TRANSACTION)
+                # As after a commit, the next entry reads its rows again. So its result does not depend on the batch.
+                session.flush()
+                session.expire_all()
+
+            _applying.pool = self._engine.pool
+            try:
+                yield apply
+                transaction.commit()
+            finally:
+                _applying.pool = None
+
+    def close(self) -> None:
+        """Each transaction has returned its connection to the engine, which discards those that have failed."""

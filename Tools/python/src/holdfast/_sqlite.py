@@ -1,0 +1,72 @@
+"""The receiver's statements and transactions on SQLite."""
+
+import contextlib
+import sqlite3
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from ._database import ENDED_TRANSACTION, misuse
+
+
+class SQLite:
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+
+    @contextlib.contextmanager
+    def transaction(self, *, is_writing: bool) -> Iterator[None]:
+        # An ORM, or sqlite3 with autocommit=False, has begun a transaction and expects to find one afterwards. That
+        # transaction cannot be used, because the setting below cannot change inside it.
+        was_open = self._connection.in_transaction
+        if was_open:
+            self.query("COMMIT")
+        try:
+            if is_writing:
+                # With a rollback journal, FULL does not sync the deletion of the journal, which is the commit. In WAL
+                # mode, EXTRA is the same as FULL.
+                self.query("PRAGMA synchronous = EXTRA")
+                self.query("BEGIN IMMEDIATE")
+            yield
+            if is_writing:
+                self.query("COMMIT")
+        finally:
+            if self._connection.in_transaction:
+                self.query("ROLLBACK")
+            if was_open:
+                self.query("BEGIN")
+
+    def create(self, tables: Mapping[str, str]) -> None:
+        for name, columns in tables.items():
+            self.query(f"CREATE TABLE IF NOT EXISTS {name} ({columns})")
+
+    def query(self, statement: str, *parameters: object) -> list[Any]:
+        try:
+            cursor = self._connection.cursor()
+        except sqlite3.ProgrammingError as error:
+            raise misuse(f"{error} Give the receiver an open connection with check_same_thread=False.") from error
+        cursor.row_factory = None
+        return cursor.execute(statement, parameters).fetchall()
+
+    def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
+        self._connection.executemany(statement, rows)
+
+    @contextlib.contextmanager
+    def refusing_commits(self) -> Iterator[None]:
+        # `with connection:` and executescript() commit too.
+        is_denied = False
+
+        def authorize(action: int, *_: object) -> int:
+            nonlocal is_denied
+            is_denied |= action == sqlite3.SQLITE_TRANSACTION
+            return sqlite3.SQLITE_DENY if is_denied else sqlite3.SQLITE_OK
+
+        self._connection.set_authorizer(authorize)
+        try:
+            yield
+        finally:
+            self._connection.set_authorizer(None)
+            if is_denied:
+                raise misuse(ENDED_TRANSACTION)
+
+    def check_transaction(self) -> None:
+        if not self._connection.in_transaction:
+            raise misuse(ENDED_TRANSACTION)
