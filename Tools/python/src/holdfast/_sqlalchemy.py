@@ -69,7 +69,7 @@ class EngineSource:
 
             def apply(entry: Entry) -> None:
                 self._apply(session, entry)
-                if session.get_transaction() is not transaction or not session.is_active:
+                if not (session.get_transaction() is transaction and session.is_active and connection.in_transaction()):
                     raise misuse(ENDED_TRANSACTION)
                 # As after a commit, the next entry reads its rows again. So its result does not depend on the batch.
                 session.flush()
