@@ -24,11 +24,14 @@ from http_rates import Contestant, ask_node, free_port, once_running, start_nats
 
 RECEIVER = pathlib.Path(__file__).resolve().parents[1] / "Examples/Python/receiver.py"
 VALUES = [value.encode() for value in values(128)]
-# For each way to append: the number of callers, the writes in each call, and the numbers of all its writes.
+# For each way to append: the number of callers, the writes in each call, and the numbers of all its writes. The callers
+# of nats.py are always tasks.
+TASKS = "append, 16 tasks"
 APPENDS = {
-    "append, one at a time": (1, 1, range(1024)),
-    "append, 16 callers": (16, 1, range(1024, 3072)),
-    "append, batches of 256": (1, 256, range(3072, 20_480)),
+    "append, 1 caller": (1, 1, range(1024)),
+    "append, 16 threads": (16, 1, range(1024, 3072)),
+    TASKS: (16, 1, range(3072, 5120)),
+    "append, batches of 256": (1, 256, range(5120, 20_480)),
 }
 TOTAL = 20_480
 Rates = dict[str, float]
@@ -61,9 +64,21 @@ def measure_holdfast(server: Contestant, program: pathlib.Path) -> Rates:
         for start in range(0, len(numbers), size):
             client.append("eu", [holdfast.put(f"order:{n}", VALUES[n]) for n in numbers[start : start + size]])
 
+    async def append_from_task(numbers: range) -> None:
+        for n in numbers:
+            await asyncio.to_thread(client.append, "eu", holdfast.put(f"order:{n}", VALUES[n]))
+
+    async def run_tasks(shares: list[range], threads: ThreadPoolExecutor) -> None:
+        asyncio.get_running_loop().set_default_executor(threads)
+        await asyncio.gather(*map(append_from_task, shares))
+
     for name, (callers, size, numbers) in APPENDS.items():
+        shares = [numbers[n::callers] for n in range(callers)]
         with timed(rates, name, len(numbers)), ThreadPoolExecutor(callers) as threads:
-            list(threads.map(append, [numbers[n::callers] for n in range(callers)], [size] * callers))
+            if name == TASKS:
+                asyncio.run(run_tasks(shares, threads))
+            else:
+                list(threads.map(append, shares, [size] * callers))
     with timed(rates, "receive into SQLite", TOTAL):
         ask_node(server.port, "/resume?region=eu", b"")
         while server.stored():

@@ -6,9 +6,11 @@ import os
 import pickle
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import holdfast
 from harness import DEPLOYMENT, PROGRAMS, ROOT, ProgramTest, free_port, tool
@@ -65,6 +67,30 @@ class ClientTest(ProgramTest):
         client = self.connect(f"http://127.0.0.1:{free_port()}", frozen.url, *lossy, self.node.url)
         self.assertEqual(client.append("eu", WRITE)[0].duplicates, [0])
         self.assertEqual(client.append("eu", WRITE)[0].first, 2)
+
+    def test_responses_are_read_in_each_form_that_a_proxy_can_give_them(self) -> None:
+        body = b'{"actingPrimary":"us","epoch":%d}'
+        forms = [
+            b"HTTP/1.1 200 OK\r\nContent-Length: 32\r\n\r\n" + body,
+            b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 32\r\n\r\n" + body,
+            b"HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n20\r\n" + body + b"\r\n0\r\n\r\n",
+            b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n20\r\n" + body + b"\r\n0\r\n\r\n",
+            b"HTTP/1.0 200 OK\r\n\r\n" + body,
+        ]
+        listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        listener.settimeout(60)
+
+        def respond() -> None:
+            for epoch in 1, 2:
+                with listener.accept()[0] as connection:
+                    for form in forms:
+                        connection.recv(1000)
+                        connection.sendall(form % epoch)
+
+        self.enterContext(ThreadPoolExecutor()).submit(respond)
+        self.enterContext(mock.patch("holdfast._transport.FIRST_ATTEMPT_SECONDS", 30))
+        client = self.connect(f"http://127.0.0.1:{listener.getsockname()[1]}")
+        self.assertEqual([client.primary().epoch for _ in 2 * forms], [1] * 5 + [2] * 5)
 
     def test_a_refusal_after_a_lost_response_leaves_the_outcome_unknown(self) -> None:
         proxy = self.lossy_proxy((503, {}, b""), then="/fail?region=us&to=ap&force=true")

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import operator
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -28,6 +29,9 @@ class Receipt(NamedTuple):
     """The indices of the writes that the queue already had, possibly from an earlier attempt of the same call."""
     dropped: int
     """The number of entries that the queue's overflow policy has dropped. Of combined calls, only one reports them."""
+
+
+_receipt_fields = operator.itemgetter(*Receipt._fields)
 
 
 class _Call:
@@ -88,11 +92,13 @@ class Appender:
                         return self._send_alone(path, call)
                     self._send_together(path, own.calls)
             else:
+                # The waiting threads wake one after another, which is faster than all of them competing for the GIL.
                 with group.running:
                     pass
         finally:
-            self._close(path, own)
-            own.running.release()
+            if own.calls:
+                self._close(path, own)
+                own.running.release()
         if call.receipts is not None:
             return call.receipts
         with self._taking_turns():
@@ -184,7 +190,7 @@ def _is_conclusive(refusal: Rejected | Full, was_stale: bool) -> bool:
 
 
 def _decode_receipts(body: bytes) -> list[Receipt]:
-    receipts = [Receipt(*[fields[name] for name in Receipt._fields]) for fields in json.loads(body)]
+    receipts = [Receipt(*_receipt_fields(fields)) for fields in json.loads(body.decode())]
     if not receipts:
         raise ValueError("The response has no receipt.")
     return receipts
@@ -192,6 +198,10 @@ def _decode_receipts(body: bytes) -> list[Receipt]:
 
 def _share(receipt: Receipt, start: int, count: int, reports_drops: bool) -> Receipt:
     """The part of a combined request's receipt that belongs to `count` writes from the index `start`."""
-    duplicates = [index - start for index in receipt.duplicates if start <= index < start + count]
-    first = receipt.first + start - len([index for index in receipt.duplicates if index < start])
+    first, duplicates = receipt.first + start, []
+    for index in receipt.duplicates:
+        if index < start:
+            first -= 1
+        elif index < start + count:
+            duplicates.append(index - start)
     return Receipt(receipt.region, count - len(duplicates), first, duplicates, receipt.dropped if reports_drops else 0)

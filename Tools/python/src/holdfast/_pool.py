@@ -1,12 +1,14 @@
 """The keep-alive connections of one process to one replica."""
 
 import contextlib
+import functools
 import http.client
 import select
 import ssl
 import time
 from typing import Any
 
+from ._messages import END_OF_HEAD, Response, request_head
 from ._route import Route
 
 # A firewall or a load balancer can drop an idle connection without telling either side.
@@ -26,6 +28,7 @@ class Pool:
     def __init__(self, route: Route) -> None:
         self._route = route
         self._idle: list[_Connection] = []
+        self._head = functools.lru_cache(lambda method, path: request_head(method, route.prefix + path, route.headers))
 
     def close(self) -> None:
         with contextlib.suppress(IndexError):
@@ -34,26 +37,27 @@ class Pool:
 
     def request(self, method: str, path: str, body: bytes, seconds: float) -> tuple[int, bytes]:
         """Returns the status and the body of the response. Raises `NotConnected`, or one of `NETWORK_ERRORS`."""
+        head = b"%b%d%b" % (self._head(method, path), len(body), END_OF_HEAD)
         connection = self._take(seconds)
         try:
-            response = connection.exchange(method, self._route.prefix + path, self._route.headers, body)
+            response, content = connection.exchange(head + body)
         except BaseException:
             connection.close()
             # The idle connections have probably failed too, and each of them would cost another attempt.
             self.close()
             raise
-        if connection.sock and len(self._idle) < IDLE_CONNECTIONS_MAX:
+        if not response.will_close and len(self._idle) < IDLE_CONNECTIONS_MAX:
             self._idle.append(connection)
         else:
             connection.close()
-        return response
+        return response.status, content
 
     def _take(self, seconds: float) -> "_Connection":
         with contextlib.suppress(IndexError):
             while not (connection := self._idle.pop()).is_reusable():
                 connection.close()
-            if connection.sock.gettimeout() != seconds:
-                connection.sock.settimeout(seconds)
+            if connection.socket.gettimeout() != seconds:
+                connection.socket.settimeout(seconds)
             return connection
         try:
             return _Connection(self._route.connect(seconds))
@@ -61,10 +65,9 @@ class Pool:
             raise NotConnected from error
 
 
-class _Connection(http.client.HTTPConnection):
-    def __init__(self, connected: Any) -> None:
-        super().__init__("")
-        self.sock, self._head, self._used = connected, b"", 0.0
+class _Connection:
+    def __init__(self, socket: Any) -> None:
+        self.socket, self.close, self._used = socket, socket.close, 0.0
 
     def is_reusable(self) -> bool:
         """An idle connection becomes readable when the server closes it."""
@@ -72,28 +75,20 @@ class _Connection(http.client.HTTPConnection):
             return False
         # select() fails on descriptors above 1,023, except on Windows, which has no poll().
         if not hasattr(select, "poll"):
-            return not select.select([self.sock], [], [], 0)[0]
+            return not select.select([self.socket], [], [], 0)[0]
         poll = select.poll()
-        poll.register(self.sock, select.POLLIN)
+        poll.register(self.socket, select.POLLIN)
         return not poll.poll(0)
 
-    def send(self, data: Any) -> None:
-        """Keeps the head of the request, so that the node gets it in one packet with the body."""
-        self._head = data
-
-    def exchange(self, method: str, target: str, headers: dict[str, str], body: bytes) -> tuple[int, bytes]:
-        self.putrequest(method, target, skip_host=True, skip_accept_encoding=True)
-        for name, value in headers.items():
-            self.putheader(name, value)
-        if method == "POST":
-            self.putheader("Content-Length", str(len(body)))
-        self.endheaders()
-        # A server may refuse a request before it has read the body, and then its response or its TLS alert says why.
-        with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
-            self.sock.sendall(self._head + body[:PIECE_BYTES])
-            for start in range(PIECE_BYTES, len(body), PIECE_BYTES):
-                self.sock.sendall(body[start : start + PIECE_BYTES])
-        with self.getresponse() as response:
+    def exchange(self, request: bytes) -> tuple[Response, bytes]:
+        try:
+            for start in range(0, len(request), PIECE_BYTES):
+                self.socket.sendall(request[start : start + PIECE_BYTES])
+        except (ConnectionError, ssl.SSLEOFError):
+            # A server may refuse a request before it has read the body. Its response or its TLS alert says why.
+            pass
+        with Response(self.socket) as response:
+            response.begin()
             content = response.read()
         self._used = time.monotonic()
-        return response.status, content
+        return response, content

@@ -63,38 +63,33 @@ class _NestedTLS:
     def __init__(self, outer: socket.socket, context: ssl.SSLContext, host: str | None) -> None:
         self._outer, self._incoming, self._outgoing = outer, ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
-        self.fileno, self.gettimeout, self.settimeout = outer.fileno, outer.gettimeout, outer.settimeout
-        # As with any socket, an open file keeps the connection open, so that a response can be read to its end.
-        self.close = outer.close
-        self._run(self._tls.do_handshake, outer.recv)
+        self.fileno, self.close = outer.fileno, outer.close
+        self.gettimeout, self.settimeout = outer.gettimeout, outer.settimeout
+        self._run(self._tls.do_handshake)
 
     def sendall(self, data: bytes) -> None:
-        self._run(lambda: self._tls.write(data), self._outer.recv)
+        self._run(lambda: self._tls.write(data))
 
     def makefile(self, _mode: str) -> io.BufferedReader:
-        file = self._outer.makefile("rb", buffering=0)
-        return io.BufferedReader(_Reader(lambda size: self._run(lambda: self._tls.read(size), file.read), file.close))
+        return io.BufferedReader(_Reader(lambda size: self._run(lambda: self._tls.read(size))))
 
-    def _run(self, operation: Callable[[], Any], receive: Callable[[int], bytes | None]) -> Any:
+    def _run(self, operation: Callable[[], Any]) -> Any:
         while True:
-            with contextlib.suppress(ssl.SSLWantReadError):
-                result = operation()
-                self._flush()
-                return result
-            self._flush()
-            if data := receive(1 << 16):
+            try:
+                with contextlib.suppress(ssl.SSLWantReadError):
+                    return operation()
+            finally:
+                if self._outgoing.pending:
+                    self._outer.sendall(self._outgoing.read())
+            if data := self._outer.recv(1 << 16):
                 self._incoming.write(data)
             else:
                 self._incoming.write_eof()
 
-    def _flush(self) -> None:
-        if self._outgoing.pending:
-            self._outer.sendall(self._outgoing.read())
-
 
 class _Reader(io.RawIOBase):
-    def __init__(self, read: Callable[[int], bytes], close: Callable[[], None]) -> None:
-        self._read, self._close = read, close
+    def __init__(self, read: Callable[[int], bytes]) -> None:
+        self._read = read
 
     def readable(self) -> bool:
         return True
@@ -103,7 +98,3 @@ class _Reader(io.RawIOBase):
         data = self._read(len(buffer))
         buffer[: len(data)] = data
         return len(data)
-
-    def close(self) -> None:
-        self._close()
-        super().close()
