@@ -36,8 +36,9 @@ struct LinkTuning: Sendable {
     private(set) var window = 1
     /// The shortest response time since the last batch that had no predecessor in flight, including that batch.
     private var roundTripMilliseconds: Int64 = 0
-    /// The recent peak of the time by which responses have exceeded the round trip. It decays slowly, because otherwise
-    /// every prompt response would release a burst of batches.
+    /// The recent peak of the time by which responses have exceeded the round trip.
+    ///
+    /// It decays slowly, because otherwise every prompt response would release a burst of batches.
     private var queueingMilliseconds: Int64 = 0
     private var acceptsZstd = false
     private var ceiling: Ceiling?
