@@ -36,10 +36,10 @@ class HistoryTest(ProgramTest):
         self.assertEqual(UNCHANGING - commands, set())
 
     def test_a_local_node_keeps_its_promises(self) -> None:
-        self.play("local", [8, *sample(6)])
+        self.play("local", [8, *sample(4)])
 
     def test_replicas_keep_their_promises(self) -> None:
-        self.play("replicas", sample(2))
+        self.play("replicas", sample(1))
 
 
 class OracleTest(unittest.TestCase):

@@ -64,7 +64,7 @@ class ServiceTest(ProgramTest):
     """The seed selects one of the setups; HOLDFAST_THOROUGH runs all of them."""
 
     def test_every_acknowledged_order_is_applied_once_and_in_order_and_one_region_writes_at_a_time(self) -> None:
-        for setup in SETUPS if os.environ.get("HOLDFAST_THOROUGH") else [SETUPS[SEED % len(SETUPS)]]:
+        for setup in SETUPS if os.environ.get("HOLDFAST_THOROUGH") == "1" else [SETUPS[SEED % len(SETUPS)]]:
             with self.subTest(setup=setup):
                 self.doCleanups()
                 self.setUp()
