@@ -61,7 +61,7 @@ extension FailoverMachine {
         (status.state == .healthy ? 0 : 4) + (queue.needsResync ? 2 : 0) + (comparesAge && isBehind(queue) ? 1 : 0)
     }
 
-    private func isBehind(_ queue: QueueSummary) -> Bool {
+    func isBehind(_ queue: QueueSummary) -> Bool {
         queue.entries > 0 && queue.oldestMilliseconds > configuration.suspectAfterMilliseconds
     }
 
@@ -86,6 +86,12 @@ extension FailoverMachine {
         guard status.state.isLive else {
             let reason = "cannot become the primary, because it is \(status.state.rawValue)"
             return refusal("\(reason): if it is running, send a heartbeat for it, or use force.")
+        }
+        guard pending[status.region]?.isStuck != true else {
+            return refusal(
+                "cannot become the primary, because its database fails to apply the write-ahead log: fix the cause "
+                    + "that doctor names, or use force."
+            )
         }
         guard configuration.mayBePromoted(status.region) else {
             return refusal(

@@ -2,13 +2,17 @@
 // from the acting primary, so a former primary cannot commit even while its lease is valid.
 
 extension FailoverMachine {
-    /// Fails over from a primary whose database has diverged from the write-ahead log, if another region is eligible.
-    package mutating func replaceDivergedPrimary(pending: [RegionID: QueueSummary], now: Timestamp)
+    /// Fails over from a primary whose database cannot follow the write-ahead log, if another region is eligible.
+    ///
+    /// A stuck database may recover by itself, so it is treated like a silent one: it is replaced only with automatic
+    /// failover, and only after `suspectAfterMilliseconds`.
+    package mutating func replaceUnfitPrimary(pending: [RegionID: QueueSummary], now: Timestamp)
         throws(FailoverError) -> [FailoverEvent]
     {
-        guard pending[actingPrimary]?.isDiverged == true, let new = candidates(pending, comparesAge: true).first else {
-            return []
-        }
+        let queue = pending[actingPrimary] ?? .empty
+        guard queue.isDiverged || queue.isStuck && isBehind(queue) && configuration.automaticFailover,
+            let new = candidates(pending, comparesAge: true).first
+        else { return [] }
         return try replace(actingPrimaryIndex, by: new, pending, now).events
     }
 

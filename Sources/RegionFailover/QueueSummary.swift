@@ -21,6 +21,8 @@ public struct QueueSummary: Sendable, Hashable {
     package private(set) var isDiverged = false
     /// Whether the region's rows differ from those of a majority, so that it is promoted only as a last resort.
     package private(set) var isOutvoted = false
+    /// Whether the region's database has repeatedly failed to apply the next entry of the write-ahead log.
+    package var isStuck = false
 
     /// Creates a summary from its properties.
     public init(

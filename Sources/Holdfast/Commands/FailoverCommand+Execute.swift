@@ -64,6 +64,9 @@ extension FailoverCommand {
         case .setReplaySettings(let region, let settings): try transaction.setReplaySettings(settings, of: region)
         case .setAttempts(let region, let place, let attempts):
             try transaction.setAttempts(attempts, at: place.position, of: region, queue: place.queue)
+            guard version >= Self.stuckVersion, try transaction.wal() != nil else { break }
+            let events = try transaction.replaceIfUnfitPrimary(region, now: now, version: version)
+            if !events.isEmpty { return .events(events) }
         case .park(let region, let entries):
             return .count(try transaction.park(entries, of: region, now: now), isLast: true)
         case .remove(let step): return .count(try transaction.remove(step, now: now), isLast: true)
@@ -93,7 +96,7 @@ extension FailoverCommand {
         if case .clearResync(let region) = self, try transaction.summaries(now: now)[region]?.isDiverged == true {
             throw .markClearsItself(region)
         }
-        let outcome = try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
+        let outcome = try transaction.decide(now: now, version: version) { (machine, pending) throws(FailoverError) in
             try decide(&machine, pending, now, version)
         } then: { (transaction) throws(HoldfastError) in
             switch self {
@@ -266,11 +269,17 @@ extension StoreTransaction {
     /// `then`: Makes the matching changes to the queues, after `body` has succeeded.
     mutating func decide(
         now: Timestamp,
+        version: UInt32 = FailoverCommand.versionMax,
         _ body: (inout FailoverMachine, [RegionID: QueueSummary]) throws(FailoverError) -> FailoverOutcome,
         then: (inout StoreTransaction) throws(HoldfastError) -> Void = { (_) throws(HoldfastError) in }
     ) throws(HoldfastError) -> FailoverOutcome {
         guard let failover = core.failover else { preconditionFailure("a store without a deployment has no machine") }
-        let pending = try summaries(now: now)
+        var pending = try summaries(now: now)
+        if version >= FailoverCommand.stuckVersion, try wal() != nil {
+            for region in regions {
+                pending[region]?.isStuck = try queue(region).row.attempts >= WALState.stuckAttempts
+            }
+        }
         let (outcome, epoch, changesLeases) = try failover.decide { (machine) throws(FailoverError) in
             let before = machine.leases
             return (try body(&machine, pending), machine.epoch, machine.leases != before)

@@ -176,6 +176,9 @@ package enum FailoverCommand: Sendable, Hashable {
     /// From this version on, appends carry the provenance of old writes, a move can leave entries behind and carries
     /// the resync mark, and that mark prevents the start of write-ahead replication.
     package static let requeueVersion: UInt32 = 8
+    /// From this version on, a region that is stuck at an entry of the write-ahead log is not promoted, and is replaced
+    /// as the primary.
+    static let stuckVersion: UInt32 = 8
 }
 
 /// The outcome of a command: its result, or a rejection that changed nothing.

@@ -14,11 +14,15 @@ extension StoreView {
         var queues: [RegionID: QueueStatistics] = [:]
         for (region, row) in try regionRows() { queues[region] = QueueStatistics(region, row) }
         let (hasWAL, outvoted) = (superblock.hasWAL, try superblock.comparisonReport().outvoted)
-        let pending = queues.mapValues {
-            QueueSummary($0, now: now).inDeployment(withWAL: hasWAL, isOutvoted: outvoted.contains($0.region))
+        let version = try commandVersion()
+        let pending = queues.mapValues { queue in
+            var summary = QueueSummary(queue, now: now)
+            summary.isStuck =
+                hasWAL && version >= FailoverCommand.stuckVersion && queue.attempts >= WALState.stuckAttempts
+            return summary.inDeployment(withWAL: hasWAL, isOutvoted: outvoted.contains(queue.region))
         }
         let machine = if let current { current } else { try restoredMachine() }
-        var plan = machine.plan(pending, comparesAge: try commandVersion() >= FailoverCommand.choosingVersion)
+        var plan = machine.plan(pending, comparesAge: version >= FailoverCommand.choosingVersion)
         for index in plan.regions.indices {
             guard let queue = queues[plan.regions[index].status.region] else { continue }
             plan.regions[index].lost = queue.dropped &+ queue.lost

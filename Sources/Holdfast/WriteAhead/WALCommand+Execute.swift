@@ -111,13 +111,20 @@ extension StoreTransaction {
         var next = wal
         next.cursors[region] = report.fits ? nil : report.cursor
         if next != wal { try store(next) }
-        guard !report.fits, region == currentLead.region else { return events }
-        // The primary's database differs from the log, so fail over (R7). If no region can take over yet, the next such
-        // report tries again.
-        let failover = try decide(now: now) { (machine, pending) throws(FailoverError) in
-            .events(try machine.replaceDivergedPrimary(pending: pending, now: now))
-        }
-        return events + failover.events
+        guard !report.fits else { return events }
+        return events + (try replaceIfUnfitPrimary(region, now: now, version: version))
+    }
+
+    /// Fails over from `region` if it is the primary, and its database differs from the log or is stuck (R7).
+    ///
+    /// If no region can take over yet, the next report or failed delivery tries again.
+    mutating func replaceIfUnfitPrimary(_ region: RegionID, now: Timestamp, version: UInt32) throws(HoldfastError)
+        -> [FailoverEvent]
+    {
+        guard region == currentLead.region else { return [] }
+        return try decide(now: now, version: version) { (machine, pending) throws(FailoverError) in
+            .events(try machine.replaceUnfitPrimary(pending: pending, now: now))
+        }.events
     }
 
     // MARK: Resets

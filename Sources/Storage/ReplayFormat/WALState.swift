@@ -5,6 +5,9 @@ package import RegionFailover
 ///
 /// The tag distinguishes entries with the same index from histories that have diverged.
 package struct WALPosition: Sendable, Hashable {
+    /// The tag under which the store records the position of a corrupt database; no entry has it.
+    package static let corruptTag = UInt64.max
+
     package var index: UInt64
     package var tag: UInt64
 
@@ -29,6 +32,8 @@ package struct DatabaseCursor: Sendable, Hashable {
 /// The entries themselves are in the queues of the regions.
 package struct WALState: Sendable, Hashable {
     package static let key = Key.controller(ControllerRows.Name.wal.rawValue)
+    /// A region is stuck once its next batch has failed this often; one failure can be a deadlock or a lost connection.
+    package static let stuckAttempts: UInt32 = 2
 
     /// The identity of the store that wrote the row; if it is not this store's, the log must be reset.
     package var store: StoreID
@@ -72,6 +77,7 @@ package struct WALState: Sendable, Hashable {
     package func diagnosis(of region: RegionID) -> String {
         guard let cursor = cursors[region], !isStale else { return "has not been verified against the log" }
         let index = cursor.position.index
+        if cursor.position.tag == WALPosition.corruptTag { return "reports corruption, at index \(index)" }
         if isForeign(cursor) || deployment == 0 && cursor.deployment != 0 {
             return "belongs to \(deployment == 0 ? "" : "another ")deployment \(cursor.deployment), at index \(index)"
         }

@@ -167,9 +167,8 @@ extension Diagnostics {
         let waiting = counted(queue.entries, "entry waits", "entries wait")
         let times = counted(UInt64(queue.attempts), "time")
         if queue.attempts > 0, let head = state.wal?.head {
-            // One failed attempt can be a deadlock or a lost connection.
             note(
-                queue.attempts > 1 ? .fail : .warn,
+                queue.attempts >= WALState.stuckAttempts ? .fail : .warn,
                 "region \(queue.region)",
                 "The region is stuck after log index \(queue.acknowledgedIndex(head: head)): its next batch has failed "
                     + "\(times), and \(waiting). "
