@@ -271,6 +271,8 @@ final class RegionReplay: Sendable {
             guard snapshot.wal != nil else { return snapshot }
             // Every database must apply every entry of a write-ahead log, so none may become a dead letter.
             (snapshot.settings.attemptsMax, snapshot.settings.exhaustion) = (nil, .halt)
+            // A database that is down fails like one that rejects an entry, and no heartbeat ends that backoff.
+            snapshot.settings.backoffMaxMilliseconds = min(snapshot.settings.backoffMaxMilliseconds, 1000)
             if row.needsResync {
                 let statuses = try MachineRows.load([region], rows: try view.machineRows()).regions
                 snapshot.isPrimary = statuses.contains(where: \.role.isActingPrimary)
