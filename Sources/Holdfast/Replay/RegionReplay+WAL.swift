@@ -124,22 +124,25 @@ extension RegionReplay {
     ) async throws(HoldfastError) {
         progress.probedAt = elapsed
         let isMarked = snapshot.row.needsResync
+        var cursor = response.cursor
+        if response.corruption != nil { cursor.position.tag = WALPosition.corruptTag }
         let isNews =
             response.fits
             ? through != nil || isMarked
-            : !isMarked || response.cursor != wal.cursors[region] || snapshot.isPrimary
+            : !isMarked || cursor != wal.cursors[region] || snapshot.isPrimary
         // A database that is ahead of the log's head suggests that the store was rolled back. But the head may have
         // advanced since this task read it, so report the response and let the store decide.
-        let isAhead = response.cursor.log == wal.id && response.cursor.position.index > wal.head?.index ?? 0
+        let isAhead = cursor.log == wal.id && cursor.position.index > wal.head?.index ?? 0
         if !response.fits {
             var seen = wal
-            seen.cursors[region] = response.cursor
-            let reason = "The region needs a resync. Its database \(seen.diagnosis(of: region))."
+            seen.cursors[region] = cursor
+            let cause = response.corruption.map { " The error was: \($0)" } ?? ""
+            let reason = "The region needs a resync. Its database \(seen.diagnosis(of: region)).\(cause)"
             status.withLock { $0.lastError = reason }
             if !isMarked { log(.error, "The region's database differs from the log", ["holdfast.error": "\(reason)"]) }
         }
         guard isNews || isAhead else { return }
-        let report = WALCommand.Report(log: wal.id, cursor: response.cursor, fits: response.fits, through: through)
+        let report = WALCommand.Report(log: wal.id, cursor: cursor, fits: response.fits, through: through)
         try await queues.execute(.wal(.report(region, report)))
     }
 }

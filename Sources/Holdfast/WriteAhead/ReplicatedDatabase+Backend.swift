@@ -21,7 +21,8 @@ extension ReplicatedDatabase {
         /// Classifies an error of your function: true to retry the request, false to reject it, and nil if unknown.
         ///
         /// For nil, Holdfast looks for the SQLSTATE codes and the English messages of PostgreSQL and SQLite in the
-        /// error's description. A request whose connection was lost is retried in any case.
+        /// description of the driver's error, and any other error rejects the request. A request whose connection was
+        /// lost, or that has met corruption, is never rejected.
         public var isTransient: @Sendable (_ error: any Error) -> Bool? = { _ in nil }
 
         /// How long request IDs and results are kept at least, in milliseconds; nil, the default, keeps them for ever.
@@ -58,8 +59,5 @@ extension ReplicatedDatabase {
             }
             storesResults = false
         }
-
-        /// Whether a request is retried after this error of the application's function.
-        package func retries(_ error: any Error) -> Bool { isTransient(error) ?? TransientErrors.contains(error) }
     }
 }

@@ -198,8 +198,8 @@ extension HoldfastError {
         Self(
             code: .replayPending,
             message:
-                "Region '\(region)' could not apply the entry at index \(entry.position.index), and has rolled back "
-                + "the batch. The store will send it again. The error was: \(cause)",
+                "Region '\(region)' could not apply the entry at index \(entry.position.index), and has rolled "
+                + "it back. The store will send it again. The error was: \(cause)",
             region: region
         )
     }

@@ -81,6 +81,8 @@ struct WALResponse: Sendable {
     var sample: RowSample?
     /// Whether statements of the application may have committed by themselves, so that the rows need a comparison.
     var hasLostTransaction = false
+    /// The error with which the database has reported corruption; it then does not fit.
+    var corruption: String?
 
     init(_ cursor: DatabaseCursor, fits: Bool) { (self.cursor, self.fits) = (cursor, fits) }
 
@@ -96,6 +98,7 @@ struct WALResponse: Sendable {
                 response.engine = try members.optional("engine")
                 response.sample = try members.optional("sample", JSONFields.self).map(RowSample.init(_:))
                 response.hasLostTransaction = try members.optional("lostTransaction") ?? false
+                response.corruption = try members.optional("corruption")
                 return response
             }
         } catch {
@@ -107,6 +110,7 @@ struct WALResponse: Sendable {
         let members: JSONFields = [
             "deployment": cursor.deployment, "log": cursor.log, "position": cursor.position, "fits": fits,
             "engine": engine, "sample": sample?.fields, "lostTransaction": hasLostTransaction ? true : nil,
+            "corruption": corruption,
         ]
         return ControlMessage("ok", members).linked
     }

@@ -6,12 +6,18 @@ internal import ReplayStore
 final class WALRequest: Sendable {
     typealias Outcome = Result<ReplicatedDatabase.Confirmation, any Error>
 
+    /// The error with which a request has ended a whole transaction, and the state of the database that it has seen.
+    ///
+    /// `cursor` is nil if the request must not run again in any state.
+    typealias Abort = (error: any Error, cursor: DatabaseCursor?)
+
     private struct State: Sendable {
         var result: Outcome?
         /// How many transactions have included the request; any of them may have reached the log.
         var attempts = 0
         var isAbandoned = false
-        var abortError: (any Error)?
+        var abort: Abort?
+        var mustRunFirst = false
         var wasApplied = false
         var backoff: (error: any Error, milliseconds: Int64, until: Int64)?
     }
@@ -28,10 +34,16 @@ final class WALRequest: Sendable {
     var attempts: Int { state.withLock { $0.attempts } }
     var isAbandoned: Bool { state.withLock { $0.isAbandoned } }
 
-    /// The error with which this request aborted a whole transaction; if set, the request is rejected, not rerun.
-    var abortError: (any Error)? {
-        get { state.withLock { $0.abortError } }
-        set { state.withLock { $0.abortError = newValue } }
+    /// While the database is in the same state, the request is rejected with this error, and not run again.
+    var abort: Abort? {
+        get { state.withLock { $0.abort } }
+        set { state.withLock { $0.abort = newValue } }
+    }
+
+    /// Whether the request has failed, and so may run again only before the other writes of a transaction.
+    var mustRunFirst: Bool {
+        get { state.withLock { $0.mustRunFirst } }
+        set { state.withLock { $0.mustRunFirst = newValue } }
     }
 
     /// Whether an attempt has applied the request, so that finding its ID later does not make it a repeated one.

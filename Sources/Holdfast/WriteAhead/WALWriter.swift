@@ -183,12 +183,17 @@ final class WALWriter: RegionWorker {
                 results[id] = .success(.init(index: found.index, result: found.result, isRepeated: !request.wasApplied))
                 continue
             }
+            guard applied.isEmpty || !request.mustRunFirst else { continue }
             switch try await apply(request, in: &transaction) {
             case .applied(let one):
                 request.wasApplied = true
                 results[id] = .success(.init(index: one.entry.position.index, result: one.result, isRepeated: false))
                 applied.append(one)
-            case .rejected(let error): results[id] = .failure(error)
+            case .rejected(let error):
+                // The request may fail only because the writes before it have not committed, as a new value of an enum
+                // does. It is therefore rejected only at the start of a transaction, and otherwise leads the next one.
+                if applied.isEmpty { results[id] = .failure(error) }
+                request.mustRunFirst = true
             case .postponed(let error): request.postpone(after: error)
             }
         }
@@ -198,15 +203,19 @@ final class WALWriter: RegionWorker {
     private func apply(_ request: WALRequest, in transaction: inout WALTransaction) async throws
         -> WALTransaction.Outcome
     {
-        if let error = request.abortError { return .rejected(error) }
+        if let abort = request.abort, abort.cursor ?? transaction.cursor == transaction.cursor {
+            return .rejected(abort.error)
+        }
         let entry = WALEntry(request.write, request: request.id, origin: region, after: transaction.cursor)
         do {
             return try await transaction.apply(entry, isNew: true)
         } catch let aborted as WALTransaction.Aborted {
             switch (aborted.kind, (request.transientError as? WALTransaction.Aborted)?.kind) {
-            case (.rejected, _): request.abortError = aborted.cause
-            // The function probably ends the transaction itself, so each further attempt would commit its changes again.
-            case (.unnoticed, .unnoticed): request.abortError = HoldfastError.unconfirmed(primary: nil, "\(aborted)")
+            case (.rejected, _): (request.abort, request.mustRunFirst) = ((aborted.cause, transaction.cursor), true)
+            // After corruption, the client should try another region. A function that ends the transaction twice
+            // probably does so itself, so each further attempt would commit its changes again.
+            case (.corrupt, _), (.unnoticed, .unnoticed):
+                request.abort = (HoldfastError.unconfirmed(primary: nil, "\(aborted)"), nil)
             default: request.postpone(after: aborted)
             }
             throw aborted

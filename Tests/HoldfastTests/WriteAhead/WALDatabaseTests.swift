@@ -11,7 +11,26 @@ import Testing
     @Test("errors are classified by their SQLSTATE or message, but not by the data that they quote") func texts() {
         let transient = ["ERROR:  deadlock detected", "database is locked", "PSQLError(sqlState: 40P01, Verklemmung)"]
         let final = ["sold out: 40001", "sqlState: 23505", "violates unique constraint: Key (a)=(deadlock detected)"]
-        #expect((transient + final).filter { TransientErrors.contains(Failure(message: $0)) } == transient)
+        let corrupt = ["ERROR:  invalid page in block 0", "file is not a database", "PSQLError(sqlState: XX002)"]
+        let raised = "ERROR:  deadlock detected\nCONTEXT:  PL/pgSQL function f() line 1 at RAISE"
+        for (texts, cause) in [(transient, ErrorCause.transient), (final + [raised], .write), (corrupt, .corruption)] {
+            for text in texts {
+                #expect(ErrorCause(describing: Failure(message: text)) == cause, "\(text)")
+                #expect(ErrorCause(describing: Failure(message: text), quoting: Array(text.utf8)) == .write, "\(text)")
+            }
+        }
+    }
+
+    @Test("the application's own error is final whatever its text, unless it wraps the driver's") func own()
+        async throws
+    {
+        enum Refusal: Error { case text(String), wrapped(any Error) }
+        let directory = try TemporaryDirectory()
+        let backend = try DatabaseConnection(directory.appending("data")).backend
+        for (text, cause) in [("database is locked", ErrorCause.transient), ("file is not a database", .corruption)] {
+            #expect(await backend.cause(of: Refusal.text(text), applying: []) == .write)
+            #expect(await backend.cause(of: Refusal.wrapped(Failure(message: text)), applying: []) == cause)
+        }
     }
 
     @Test("a request that meets a lock is retried, and others go ahead of it", TestEngine.needsPostgres)

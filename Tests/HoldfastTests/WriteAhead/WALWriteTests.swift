@@ -1,8 +1,9 @@
-import Holdfast
 import HoldfastTesting
 import Platform
 import TestSupport
 import Testing
+
+@testable import Holdfast
 
 @Suite("Writing through a write-ahead log", .timeout(minutes: 20), .throttled, .needsPython) struct WALWriteTests {
     private typealias Refusal = DatabaseConnection.Failure
@@ -77,6 +78,42 @@ import Testing
             }
             _ = try await other
             try await d.expectEqual("a=1", "first=1")
+        }
+    }
+
+    @Test("R2: a request is not rejected for rows that the primary had before it caught up") func stale() async throws {
+        try await WALDeployment.run { d in
+            d.eu.faults.withLock { $0.isUnreachable = true }
+            try await d.us.submit("release", "DELETE FROM items")
+            try await d.controller.demoteAndPromote("us", to: "eu")
+            let writing = Task { try await d.eu.write("take", "INSERT OR ROLLBACK INTO items VALUES ('first', 7)") }
+            try await until { d.eu.appends.withLock { !$0.isEmpty } }
+            d.eu.faults.withLock { $0.isUnreachable = false }
+            _ = try await writing.value
+            try await d.expectEqual("first=7")
+        }
+    }
+
+    @Test("R2: a request is not rejected because the writes before it have not committed", TestEngine.needsPostgres)
+    func uncommitted() async throws {
+        try await TestEngine.postgres.run { d in
+            let requests = Lock<[Task<UInt64, any Error>]>([])
+            d.us.faults.withLock { faults in
+                faults.nextAppend = { message, link in
+                    // Both requests wait for this append, and so share the next transaction.
+                    for sql in ["ALTER TYPE mood ADD VALUE 'new'", "INSERT INTO items VALUES (CAST('new' AS mood), 1)"]
+                    {
+                        requests.withLock { $0.append(Task { try await d.us.submit(sql, sql) }) }
+                        try await until {
+                            d.us.database.writer.waiting.withLock { $0.count } == requests.withLock { $0.count }
+                        }
+                    }
+                    return try await link(message)
+                }
+            }
+            try await d.us.submit("type", "CREATE TYPE mood AS ENUM ('old')")
+            for request in requests.withLock({ $0 }) { _ = try await request.value }
+            try await d.expectEqual("first=1", "new=1")
         }
     }
 

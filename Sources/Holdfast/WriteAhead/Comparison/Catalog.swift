@@ -62,7 +62,7 @@ extension Catalog {
 extension WALTransaction {
     var catalog: any Catalog {
         // A table that cannot be read casts no doubt on the health of the database.
-        let query: RegionService.Query = { [connection] in try await connection.query($0, mayFail: true) }
+        let query: RegionService.Query = { [connection] in try await connection.inspect($0) }
         return dialect == .sqlite ? SQLiteCatalog(query: query) : PostgresCatalog(query: query)
     }
 }

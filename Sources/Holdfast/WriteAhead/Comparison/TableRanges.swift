@@ -41,7 +41,7 @@ struct TableRanges {
         let factor = key.isEmpty ? Self.keylessFactor : 1
         let (rows, bytes) = (Self.rowsMax * factor, Self.bytesMax * factor)
         let size = columns.map { "coalesce(\(catalog.size(of: $0)), 0)" }.joined(separator: " + ")
-        let last = try await transaction.connection.query(
+        let last = try await transaction.connection.inspect(
             """
             SELECT \((["''"] + keyColumns.map(catalog.encoded)).joined(separator: " || ' ' || ")) FROM (
                 SELECT \(key.isEmpty ? "1" : keyList), count(*) OVER prefix AS holdfast_rows,
@@ -49,8 +49,7 @@ struct TableRanges {
                 FROM \(table.sql) WHERE \(try condition(range))
                 WINDOW prefix AS (\(ordered) ROWS UNBOUNDED PRECEDING) LIMIT \(rows)
             ) AS part WHERE holdfast_rows = \(rows) OR holdfast_bytes >= \(bytes) LIMIT 1
-            """,
-            mayFail: true
+            """
         ).first
         if let last {
             guard !key.isEmpty else {

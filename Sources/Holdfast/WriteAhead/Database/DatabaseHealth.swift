@@ -8,12 +8,16 @@ final class DatabaseHealth: Sendable {
         var failure: String?
         var isDoubted = false
         var committedAt: Int64?
-        /// When the statement of Holdfast that is running now began.
-        var runningSince: Int64?
+        /// When the statement of Holdfast that is running now began, and after how long it counts as a failure.
+        var running: (since: Int64, limit: Int64)?
     }
 
     /// A statement of Holdfast that takes this long counts as a failure until it ends.
     private static let stallMilliseconds: Int64 = 2000
+    /// The same limit for an inspection, which may be slow in a healthy database.
+    ///
+    /// It keeps the probe from running, so without a limit a database that hangs during one would never be noticed.
+    private static let hangMilliseconds: Int64 = 20_000
     private static let idleMilliseconds: Int64 = 1000
 
     private let state = Lock(State())
@@ -21,8 +25,9 @@ final class DatabaseHealth: Sendable {
     /// Why the database cannot commit; nil if it can, as far as is known.
     var failure: String? {
         let state = state.withLock { $0 }
-        let waited = state.runningSince.map { System.elapsedMilliseconds - $0 } ?? 0
-        return waited >= Self.stallMilliseconds ? "a statement has not returned for \(waited) ms" : state.failure
+        guard let running = state.running else { return state.failure }
+        let waited = System.elapsedMilliseconds - running.since
+        return waited >= running.limit ? "a statement has not returned for \(waited) ms" : state.failure
     }
 
     /// Whether there has been an error since the last successful probe.
@@ -33,10 +38,11 @@ final class DatabaseHealth: Sendable {
         state.withLock { $0.committedAt }.map { System.elapsedMilliseconds - $0 >= Self.idleMilliseconds } ?? true
     }
 
-    /// Runs a statement that is quick in a working database.
-    func watching(_ statement: () async throws -> [String]) async throws -> [String] {
-        state.withLock { $0.runningSince = System.elapsedMilliseconds }
-        defer { state.withLock { $0.runningSince = nil } }
+    /// Runs a statement that is quick in a working database, or one that inspects the application's tables.
+    func watching(isInspection: Bool = false, _ statement: () async throws -> [String]) async throws -> [String] {
+        let limit = isInspection ? Self.hangMilliseconds : Self.stallMilliseconds
+        state.withLock { $0.running = (System.elapsedMilliseconds, limit) }
+        defer { state.withLock { $0.running = nil } }
         return try await statement()
     }
 

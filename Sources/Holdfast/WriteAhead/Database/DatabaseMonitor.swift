@@ -14,6 +14,9 @@ struct DatabaseMonitor: Sendable {
     func run() async {
         async let _: Void = expireRequests()
         async let _: Void = warnOfDefaults()
+        async let _: Void = repeating(every: .seconds(1), "The corruption of the database cannot be tested; retrying") {
+            if connection.corruption.isRetestDue { try await connection.corruption.retest(on: connection) }
+        }
         await repeating(every: .milliseconds(250), "The database cannot commit, so the region sends no heartbeats") {
             try await probe()
         }

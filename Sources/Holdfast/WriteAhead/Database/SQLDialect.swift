@@ -15,21 +15,7 @@ package enum SQLDialect: String, Sendable {
         }
     }
 
-    // MARK: Marking a transaction
-
-    /// SQLite has no transaction-local variables, so a temporary table serves instead, which a new connection lacks.
-    static let sqliteMarkTable =
-        "CREATE TEMP TABLE IF NOT EXISTS holdfast_transaction (id INTEGER PRIMARY KEY, nonce INTEGER)"
-
-    /// Stores a nonce that disappears if the open transaction or its connection is lost.
-    func mark(_ nonce: Int64) -> String {
-        switch self {
-        case .sqlite: "REPLACE INTO temp.holdfast_transaction VALUES (1, \(nonce))"
-        case .postgres: "SELECT set_config('holdfast.transaction', '\(nonce)', true)"
-        }
-    }
-
-    /// A condition that holds only in the transaction that was marked with `nonce`.
+    /// A condition that holds only in the transaction that its session has marked with `nonce`.
     func isMarked(_ nonce: Int64) -> String {
         switch self {
         case .sqlite: "(SELECT nonce FROM temp.holdfast_transaction) = \(nonce)"

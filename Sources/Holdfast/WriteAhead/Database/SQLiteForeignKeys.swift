@@ -1,9 +1,12 @@
 internal import ReplayFormat
 
 /// Checks a write against SQLite's foreign keys: it must be able to commit, and must not lose rows in a table rebuild.
+///
+/// Its statements also read the state of the session, so that resetting that costs no round trip.
 struct SQLiteForeignKeys {
     /// The checks can scan tables, so their time counts as that of the write and not as a stall of the database.
     private let backend: ReplicatedDatabase.Backend
+    private let session: SQLiteSession
     private let isOpen: String
     /// The schema version before the next write; empty if the connection does not enforce foreign keys.
     private var schema: String
@@ -11,15 +14,19 @@ struct SQLiteForeignKeys {
     private static let schemaVersion =
         "coalesce((SELECT '' || schema_version FROM pragma_schema_version, pragma_foreign_keys WHERE foreign_keys), '')"
 
-    init(_ transaction: WALTransaction) async throws {
-        (backend, isOpen) = (transaction.connection.backend, transaction.isOpen)
-        schema = try await transaction.connection.query("SELECT \(Self.schemaVersion)").first ?? ""
+    init(_ transaction: WALTransaction, _ session: SQLiteSession) async throws {
+        (backend, self.session, isOpen) = (transaction.connection.backend, session, transaction.isOpen)
+        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, session.state)
+        let fields = try await transaction.connection.query("SELECT \(columns)").flatMap(SQLDialect.fields)
+        schema = fields.first ?? ""
+        // A write that has rolled back the previous transaction may have left a pragma behind.
+        try await session.reset(from: fields.last ?? "", backend.connection)
     }
 
     @discardableResult
     private func query(_ statement: String) async throws -> [String] { try await backend.connection(statement) }
 
-    /// Checks the write that is in the open savepoint, and returns the state after it.
+    /// Checks the write that is in the open savepoint, resets the session, and returns the state after the write.
     func checked(after write: OutstandingWrite, isNew: Bool) async throws -> Self {
         // The pattern only narrows down the tables to scan, so a false match is harmless.
         let orphan = """
@@ -28,10 +35,10 @@ struct SQLiteForeignKeys {
                 AND (defer_foreign_keys OR sql LIKE '%DEFERRABLE%INITIALLY%DEFERRED%')
             ) AS candidate WHERE EXISTS (SELECT 1 FROM pragma_foreign_key_check(candidate.name))), '')
             """
-        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, "defer_foreign_keys", orphan)
+        let columns = SQLDialect.sqlite.joined(Self.schemaVersion, session.state, orphan)
         let row = try await query("SELECT \(columns) FROM pragma_defer_foreign_keys WHERE \(isOpen)").first
         guard let fields = row.map(SQLDialect.fields), fields.count >= 3 else { throw WALTransaction.Lost() }
-        let (isMigration, isDeferring, table) = (fields[0] != schema, fields[1] != "0", fields[2])
+        let (isMigration, table) = (fields[0] != schema, fields[2])
         var next = self
         if isMigration {
             if isNew { try await checkDrops(by: write) }
@@ -42,12 +49,9 @@ struct SQLiteForeignKeys {
         if isMigration || !table.isEmpty, try await blocksCommit() ?? !table.isEmpty {
             throw DeferredConstraintViolation(table: table)
         }
-        if isDeferring { try await endDeferral() }
+        try await session.reset(from: fields[1], backend.connection)
         return next
     }
-
-    /// Keeps a write's `PRAGMA defer_foreign_keys` from applying to the other writes of the transaction.
-    func endDeferral() async throws { try await query("PRAGMA defer_foreign_keys = OFF") }
 
     // MARK: Deferred violations
 
@@ -82,7 +86,7 @@ struct SQLiteForeignKeys {
     /// changed the schema is rolled back, and applied again under observation.
     private func checkDrops(by write: OutstandingWrite) async throws {
         try await query("ROLLBACK TO SAVEPOINT holdfast_write")
-        try await endDeferral()
+        try await session.reset(backend.connection)
         let columns = SQLDialect.sqlite.joined(
             "parent.name",
             "child.name",

@@ -29,14 +29,22 @@ extension WALConnection {
     }
 
     private func applyAndSample(_ delivery: WALDelivery, _ committed: DatabaseCursor) async throws -> WALResponse {
+        // A reset waits for every database, so a corrupt one still answers reads and claims.
+        switch (delivery.content, corruption.error) {
+        case (.probe, let error?), (.entries, let error?):
+            var response = WALResponse(committed, fits: false)
+            response.corruption = error
+            return response
+        default: break
+        }
         var (committed, sample) = (committed, RowSample?.none)
         // A sample that fails is left out of the response, and never holds up the entries.
         if let scan = delivery.scan {
-            sample = try? await transaction { try await $0.sample(scan) }
+            sample = try? await withoutCommit { try await $0.sample(scan) }
         } else if let check = delivery.check {
             let earlier = delivery.entries.filter { $0.position.index <= check.position.index }
             committed = try await apply(WALDelivery(to: region, log: delivery.log, .entries(earlier)), committed).cursor
-            sample = try? await transaction { try await $0.sample(like: check) }
+            sample = try? await withoutCommit { try await $0.sample(like: check) }
         }
         var response = try await apply(delivery, committed)
         response.sample = response.fits ? sample : nil
@@ -49,26 +57,34 @@ extension WALConnection {
         let (missing, fits) = delivery.compare(with: committed)
         if case .read = delivery.content { return WALResponse(committed, fits: fits) }
         if fits, missing.isEmpty { return WALResponse(committed, fits: true) }
-        return try await transaction { transaction in
-            // A claim switches the database to the new log (R9), but only if it still follows the expected old log. It
-            // never touches the database of another deployment, which may be in use there.
-            if case .claim(let old, let deployment) = delivery.content, transaction.cursor.log == old,
-                [0, deployment].contains(transaction.cursor.deployment)
-            {
-                (transaction.cursor.deployment, transaction.cursor.log) = (deployment, delivery.log)
-            }
-            let (missing, fits) = delivery.compare(with: transaction.cursor)
-            var applied: [AppliedEntry] = []
-            for entry in missing {
-                switch try await transaction.apply(entry, isNew: false) {
-                case .applied(let one): applied.append(one)
-                case .rejected(let error), .postponed(let error):
-                    throw HoldfastError.notApplied(entry, in: region, error)
-                }
-            }
-            try await transaction.save(applied)
-            return WALResponse(transaction.cursor, fits: fits)
+        while true {
+            if let response = try await transaction({ try await apply(delivery, in: &$0) }) { return response }
         }
+    }
+
+    /// Applies the missing entries; returns nil if some remain for another transaction.
+    private func apply(_ delivery: WALDelivery, in transaction: inout WALTransaction) async throws -> WALResponse? {
+        // A claim switches the database to the new log (R9), but only if it still follows the expected old log. It
+        // never touches the database of another deployment, which may be in use there.
+        if case .claim(let old, let deployment) = delivery.content, transaction.cursor.log == old,
+            [0, deployment].contains(transaction.cursor.deployment)
+        {
+            (transaction.cursor.deployment, transaction.cursor.log) = (deployment, delivery.log)
+        }
+        let (missing, fits) = delivery.compare(with: transaction.cursor)
+        var applied: [AppliedEntry] = []
+        for entry in missing {
+            switch try await transaction.apply(entry, isNew: false) {
+            case .applied(let one): applied.append(one)
+            case .rejected(let error), .postponed(let error):
+                guard !applied.isEmpty else { throw HoldfastError.notApplied(entry, in: region, error) }
+                // The entry may fail only because the earlier ones have not committed, as a new value of an enum does.
+                try await transaction.save(applied)
+                return nil
+            }
+        }
+        try await transaction.save(applied)
+        return WALResponse(transaction.cursor, fits: fits)
     }
 }
 

@@ -6,11 +6,10 @@ internal import ReplayStore
 /// The application's dedicated database connection, to which the writer and the receiver have access one at a time.
 final class WALConnection: Sendable {
     private struct State: Sendable {
-        /// Whether the database is SQLite or PostgreSQL.
-        ///
-        /// It is nil until Holdfast's tables have been checked, and again after an error, which may mean that they are
-        /// gone.
-        var dialect: SQLDialect?
+        /// Whether Holdfast's tables have been checked; false again after an error, which may mean that they are gone.
+        var isPrepared = false
+        /// It is recorded only once, because after an error the connection may have the leftovers of a write.
+        var session: WALTransaction.Session?
         /// The dialect and, for SQLite, the encoding of texts; only databases with the same one can be compared.
         var engine: String?
         /// Whether a ROLLBACK has failed, so that a transaction may still be open.
@@ -19,6 +18,9 @@ final class WALConnection: Sendable {
         /// of that observation.
         var applied: (index: UInt64, at: Int64)?
     }
+
+    /// Carries a result out of a transaction that is to be rolled back.
+    private struct Finished<Value: Sendable>: Error { let value: Value }
 
     static let schema = [
         """
@@ -40,6 +42,7 @@ final class WALConnection: Sendable {
     let region: RegionID
     let backend: ReplicatedDatabase.Backend
     let health = DatabaseHealth()
+    let corruption = Corruption()
     /// Whether a transaction was lost while the application's function ran, and the store has not been told yet.
     let hasLostTransaction = Lock(false)
     /// Whether the database matched the log at the last delivery or probe.
@@ -55,17 +58,27 @@ final class WALConnection: Sendable {
     var comparedEngine: String? { backend.comparesRows ? state.withLock { $0.engine } : nil }
 
     /// Runs one of Holdfast's own statements; the caller must hold the connection.
-    ///
-    /// `mayFail`: Whether an error says nothing about the health of the database.
     @discardableResult
-    func query(_ statement: String, mayFail: Bool = false) async throws -> [String] {
+    func query(_ statement: String) async throws -> [String] {
         do {
             return try await health.watching { try await backend.connection(statement) }
         } catch {
-            if !mayFail, !Task.isCancelled {
-                health.doubt()
-                state.withLock { ($0.dialect, $0.applied) = (nil, nil) }
-            }
+            guard !Task.isCancelled else { throw error }
+            health.doubt()
+            state.withLock { ($0.isPrepared, $0.applied) = (false, nil) }
+            if ErrorCause(describing: error) == .corruption { corruption.found(error, by: .ownStatement) }
+            throw error
+        }
+    }
+
+    /// Runs a statement that reads the application's tables or the catalogue; the caller must hold the connection.
+    ///
+    /// A table that is slow to read, locked or hidden casts no doubt on the health of the database.
+    func inspect(_ statement: String) async throws -> [String] {
+        do {
+            return try await health.watching(isInspection: true) { try await backend.connection(statement) }
+        } catch {
+            if ErrorCause(describing: error) == .corruption { corruption.found(error, by: .inspection(statement)) }
             throw error
         }
     }
@@ -94,9 +107,9 @@ final class WALConnection: Sendable {
     /// If `body` changes the cursor, it must save it, and the call returns only once that commit is visible.
     func transaction<Value>(_ body: (inout WALTransaction) async throws -> Value) async throws -> Value {
         try await turn.with {
-            let dialect = try await prepare()
+            let session = try await prepare()
             do {
-                var transaction = try await begin(dialect)
+                var transaction = try await begin(session)
                 let start = transaction.cursor
                 let value = try await body(&transaction)
                 try await query("COMMIT")
@@ -115,11 +128,25 @@ final class WALConnection: Sendable {
         }
     }
 
-    private func begin(_ dialect: SQLDialect) async throws -> WALTransaction {
+    /// Runs `body` like ``transaction(_:)``, but rolls back afterwards.
+    ///
+    /// Reads use it too, because SQLite cannot commit a transaction that has met a corrupt table.
+    func withoutCommit<Value: Sendable>(_ body: (inout WALTransaction) async throws -> Value) async throws -> Value {
+        do {
+            return try await transaction { throw Finished(value: try await body(&$0)) }
+        } catch let finished as Finished<Value> {
+            return finished.value
+        }
+    }
+
+    private func begin(_ session: WALTransaction.Session) async throws -> WALTransaction {
         let nonce = Int64.random(in: 1 ... .max)
-        let isOpen = dialect.isMarked(nonce)
+        let isOpen = session.dialect.isMarked(nonce)
         try await query("BEGIN")
-        try await query(dialect.mark(nonce))
+        switch session {
+        case .sqlite: try await query(SQLiteSession.mark(nonce))
+        case .postgres(let session): try await query(session.boundary(marking: nonce))
+        }
         // An upsert as the first access takes the row lock in PostgreSQL, and the write lock in SQLite. It changes no
         // page of SQLite, so a probe does not make a running backup start again.
         let lock = """
@@ -127,7 +154,7 @@ final class WALConnection: Sendable {
             ON CONFLICT (id) DO UPDATE SET tag = holdfast_position.tag RETURNING \(Self.cursorColumn)
             """
         guard let cursor = try await cursor(from: lock) else { throw WALTransaction.Lost() }
-        return WALTransaction(connection: self, dialect: dialect, isOpen: isOpen, cursor: cursor)
+        return WALTransaction(connection: self, session: session, nonce: nonce, cursor: cursor)
     }
 
     /// Waits until the database has applied the log up to an index; returns the index that it has reached by then.
@@ -174,11 +201,15 @@ final class WALConnection: Sendable {
     }
 
     /// Rolls back in a separate task, because a driver may reject statements from a cancelled one.
-    private func rollBack() async -> Bool { await Task { (try? await query("ROLLBACK", mayFail: true)) != nil }.value }
+    ///
+    /// An error casts no doubt on the database, which may have rolled back by itself.
+    private func rollBack() async -> Bool {
+        await Task { (try? await health.watching { try await backend.connection("ROLLBACK") }) != nil }.value
+    }
 
     // MARK: The tables
 
-    private func prepare() async throws -> SQLDialect {
+    private func prepare() async throws -> WALTransaction.Session {
         let known = state.withLock { $0 }
         if known.needsRollback {
             // Retry the ROLLBACK that failed earlier. Ignore an error: it is expected if the database has rolled back
@@ -186,7 +217,7 @@ final class WALConnection: Sendable {
             _ = await rollBack()
             state.withLock { $0.needsRollback = false }
         }
-        if let dialect = known.dialect { return dialect }
+        if known.isPrepared, let session = known.session { return session }
         let dialect = try await SQLDialect { try await self.query($0) }
         // Create a table only if it is missing, because even CREATE TABLE IF NOT EXISTS needs a privilege that the
         // service may lack.
@@ -201,11 +232,19 @@ final class WALConnection: Sendable {
         }
         var engine = [dialect.rawValue]
         if dialect == .sqlite {
-            try await query(SQLDialect.sqliteMarkTable)
+            try await query(SQLiteSession.markTable)
             engine += try await query("SELECT encoding FROM pragma_encoding")
         }
-        state.withLock { ($0.dialect, $0.engine) = (dialect, engine.joined(separator: " ")) }
-        return dialect
+        let session = if let session = known.session { session } else { try await recordSession(dialect) }
+        state.withLock { ($0.isPrepared, $0.session, $0.engine) = (true, session, engine.joined(separator: " ")) }
+        return session
+    }
+
+    private func recordSession(_ dialect: SQLDialect) async throws -> WALTransaction.Session {
+        switch dialect {
+        case .sqlite: .sqlite(try await SQLiteSession { try await self.query($0) })
+        case .postgres: .postgres(try await PostgresSession { try await self.inspect($0) })
+        }
     }
 
     private func cursor(from statement: String) async throws -> DatabaseCursor? {

@@ -25,6 +25,8 @@ struct WALTransaction {
             case transient
             /// The function has returned normally, so its last statements may have committed by themselves.
             case unnoticed
+            /// The write has met corruption, after which SQLite lets the transaction neither write nor commit.
+            case corrupt
         }
 
         let kind: Kind
@@ -42,26 +44,37 @@ struct WALTransaction {
         let description = "the transaction was lost: the driver has reconnected, or uses more than one connection"
     }
 
+    /// The state that the connection had before the first write, and to which it returns after each one.
+    enum Session: Sendable {
+        case sqlite(SQLiteSession)
+        case postgres(PostgresSession)
+
+        var dialect: SQLDialect { if case .sqlite = self { .sqlite } else { .postgres } }
+    }
+
     let connection: WALConnection
-    let dialect: SQLDialect
-    /// An SQL condition that holds only in this transaction.
-    let isOpen: String
+    let session: Session
+    /// The random number with which the transaction is marked.
+    let nonce: Int64
     /// The database's log ID and applied position, which the transaction advances.
     var cursor: DatabaseCursor
     /// On SQLite, the state of the foreign keys after the last write; nil before the first one.
     var foreignKeys: SQLiteForeignKeys?
 
+    var dialect: SQLDialect { session.dialect }
+    /// An SQL condition that holds only in this transaction.
+    var isOpen: String { dialect.isMarked(nonce) }
+
     /// Applies a log entry with the application's function in a savepoint, and on success advances the cursor to it.
     ///
     /// Deferred constraints are checked here, because an entry that the store has accepted must be able to commit. All
-    /// regions check them after each entry, so the result does not depend on how entries are grouped into transactions.
+    /// regions check them and reset the session after each entry, so the result does not depend on how entries are
+    /// grouped into transactions.
     ///
     /// `isNew`: Whether the entry is not in the log yet, so that Holdfast's own safety checks may still reject it.
     mutating func apply(_ entry: WALEntry, isNew: Bool) async throws -> Outcome {
-        if dialect == .postgres {
-            try await connection.query("SET CONSTRAINTS ALL DEFERRED")
-        } else if foreignKeys == nil {
-            foreignKeys = try await SQLiteForeignKeys(self)
+        if case .sqlite(let session) = session, foreignKeys == nil {
+            foreignKeys = try await SQLiteForeignKeys(self, session)
         }
         // This comes last before the function. If the transaction was lost, it fails on PostgreSQL, and begins another
         // on SQLite, so that the function's statements do not commit by themselves.
@@ -74,18 +87,21 @@ struct WALTransaction {
                 if isNew { throw HoldfastError.resultTooLarge(size) }
                 result = nil
             }
-            if dialect == .postgres { _ = try await connection.backend.connection("SET CONSTRAINTS ALL IMMEDIATE") }
+            if case .postgres(let session) = session {
+                _ = try await connection.backend.connection(session.boundary(marking: nonce))
+            }
             foreignKeys = try await foreignKeys?.checked(after: entry.write, isNew: isNew)
             isValid = true
             try await connection.query("RELEASE SAVEPOINT holdfast_write")
             cursor.position = entry.position
             return .applied(AppliedEntry(entry: entry, result: result))
         } catch {
-            return try await undo(
-                after: error,
-                hasReturned: hasReturned,
-                isTransient: isValid || connection.backend.retries(error)
-            )
+            let cause = isValid ? .transient : await connection.backend.cause(of: error, applying: entry.write.value)
+            guard cause != .corruption else {
+                connection.corruption.found(error, by: .write(entry))
+                throw Aborted(kind: .corrupt, cause: error)
+            }
+            return try await undo(after: error, hasReturned: hasReturned, isTransient: cause == .transient)
         }
     }
 
@@ -105,7 +121,11 @@ struct WALTransaction {
             connection.hasLostTransaction.withLock { $0 = true }
             throw Aborted(kind: hasReturned ? .unnoticed : .transient, cause: error)
         }
-        try await foreignKeys?.endDeferral()
+        // Pragmas and prepared statements survive a rollback.
+        switch session {
+        case .sqlite(let session): try await session.reset { try await connection.query($0) }
+        case .postgres(let session): try await connection.query(session.boundary(marking: nonce))
+        }
         return isTransient ? .postponed(error) : .rejected(error)
     }
 

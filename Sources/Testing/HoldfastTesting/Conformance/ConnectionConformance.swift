@@ -55,6 +55,7 @@ public struct ConnectionConformance: Sendable {
         for text in ["", " $1 ? %s :name; -- \"é\u{1F}😀\n", String(repeating: "x", count: 700_000)] {
             try await session.expect("SELECT '\(text)'", [text])
         }
+        if session.isPostgres { try await session.expect("DO $holdfast$ BEGIN PERFORM '%s'; END $holdfast$", []) }
     }
 
     private func transactions(_ session: Session) async throws {

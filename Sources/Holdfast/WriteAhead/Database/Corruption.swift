@@ -1,0 +1,80 @@
+private import Platform
+
+/// What a process knows about corruption in its database.
+///
+/// The region tells the store, which marks it as needing a resync. It keeps its heartbeats, so that a primary without
+/// an eligible successor can still write to its intact tables.
+final class Corruption: Sendable {
+    /// What has met the corruption, and is repeated to find out whether it is still there.
+    enum Witness: Sendable {
+        case write(WALEntry)
+        case inspection(String)
+        /// Holdfast's own statements cannot be repeated alone, but the next transaction runs them again.
+        case ownStatement
+    }
+
+    private struct Finding: Sendable {
+        var error: String
+        var witness: Witness
+        var isConfirmed: Bool
+        var foundAt: Int64
+    }
+
+    private static let retestMilliseconds: Int64 = 10_000
+
+    private let finding = Lock<Finding?>(nil)
+    /// Counts the errors, so that a retest can tell whether it has caused one.
+    private let count = Lock(0)
+
+    /// The database's error; nil if it is intact, as far as is known.
+    var error: String? { finding.withLock { $0?.isConfirmed == true ? $0?.error : nil } }
+
+    /// Whether it is time for ``retest(on:)``.
+    var isRetestDue: Bool {
+        finding.withLock { $0?.foundAt }.map { System.elapsedMilliseconds - $0 >= Self.retestMilliseconds } ?? false
+    }
+
+    /// Records an error of the database.
+    ///
+    /// One that background work has met counts only once a retest has confirmed it, because no write has failed, and a
+    /// single bad read should not cost a failover.
+    func found(_ error: any Error, by witness: Witness) {
+        count.withLock { $0 += 1 }
+        let isConfirmed = if case .inspection = witness { false } else { true }
+        let text = String("\(error)".prefix { !$0.isNewline }.prefix(200))
+        finding.withLock { finding in
+            guard finding == nil || isConfirmed && finding?.isConfirmed == false else { return }
+            finding = Finding(
+                error: text,
+                witness: witness,
+                isConfirmed: isConfirmed,
+                foundAt: System.elapsedMilliseconds
+            )
+        }
+    }
+
+    /// Repeats what has met the corruption, without any effect, and confirms the finding or forgets it.
+    func retest(on connection: WALConnection) async throws {
+        guard let witness = finding.withLock({ $0?.witness }) else { return }
+        let before = count.withLock { $0 }
+        try await connection.withoutCommit { transaction in
+            // Only corruption matters here. The table may be gone by now, or the write be invalid.
+            switch witness {
+            case .write(let entry): _ = try? await transaction.apply(entry, isNew: false)
+            case .inspection(let statement):
+                try await transaction.catalog.configure()
+                _ = try? await connection.inspect(statement)
+            case .ownStatement: break
+            }
+        }
+        let isFoundAgain = count.withLock { $0 > before }
+        finding.withLock { finding in
+            guard isFoundAgain else {
+                finding = nil
+                return
+            }
+            finding?.isConfirmed = true
+            finding?.foundAt = System.elapsedMilliseconds
+        }
+    }
+}
