@@ -38,11 +38,36 @@ extension ReplicatedDatabase.Backend {
         // GRDB's WAL mode lowers this setting, with which a power failure could undo confirmed commits.
         try queue.writeWithoutTransaction { try $0.execute(sql: "PRAGMA synchronous = FULL") }
         var backend = Self(
-            connection: { sql in try await queue.writeWithoutTransaction { try String.fetchAll($0, sql: sql) } },
-            apply: { write in try await queue.writeWithoutTransaction { try apply($0, write) } }
+            connection: { sql in
+                try await queue.writeWithoutTransaction { db in
+                    // GRDB notices neither the rollback of a migration nor a migration by another process. This also
+                    // discards the cached statements, which Holdfast repeats only within one transaction.
+                    if sql == "BEGIN" { db.clearSchemaCache() }
+                    return try String.fetchAll(db.cachedStatement(sql: sql))
+                }
+            },
+            apply: { write in
+                try await queue.writeWithoutTransaction { db in
+                    try db.clearSchemaCacheAfterMigration()
+                    return try apply(db, write)
+                }
+            }
         )
         backend.isTransient = { error in (error as? DatabaseError).map { transientCodes.contains($0.resultCode) } }
         return backend
+    }
+}
+
+extension Database {
+    /// Clears GRDB's cached schema if the previous write ran a migration, which a savepoint may have rolled back.
+    ///
+    /// Clearing it for every write would make each one read the schema and compile its statements again. GRDB discards
+    /// its cached statements whenever it runs a migration, so one that has lost its argument shows that.
+    fileprivate func clearSchemaCacheAfterMigration() throws {
+        let sentinel = "SELECT ? AS holdfast_schema"
+        guard try cachedStatement(sql: sentinel).arguments.isEmpty else { return }
+        clearSchemaCache()
+        try cachedStatement(sql: sentinel).setArguments([1])
     }
 }
 #endif  // GRDB
