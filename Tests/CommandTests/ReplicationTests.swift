@@ -51,6 +51,7 @@ struct ReplicationTests {
             }
             let rows = try await run("replication status STORE", d).lines.map { try object($0)?["rows"] as? String }
             #expect(rows == ["equal", "different", "equal"])
+            #expect(try await run("replication status STORE", d).output.contains("lastPassAgeMs"))
             #expect(try await run("replication check-source STORE eu --allow-different", d).status == 0)
             try await d.us.submit("a", "INSERT INTO items VALUES ('a', 1)")
             try await until { try await d.controller.statistics().contains { $0.attempts > 1 } }

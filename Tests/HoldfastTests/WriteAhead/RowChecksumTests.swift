@@ -16,6 +16,14 @@ import Testing
     private static let odd = "\"it's \"\"odd\"\"\""
     private static let (low, high) = ("t: id <= 2000", "t: id > 2000")
 
+    /// A table with this primary key, in which `a` is 0, 1 or 2, and `b` counts from 1.
+    private static func readings(_ key: String, rows: Int) -> String {
+        """
+        CREATE TABLE t (a INT, b INT, c INT, PRIMARY KEY (\(key))) ;; \
+        \(WALRegion.numbers(rows)) INSERT INTO t SELECT i % 3, i, 0 FROM s
+        """
+    }
+
     private static let common: [Case] = [
         (plain, "", "DELETE FROM t WHERE id = 1 ;; INSERT INTO t VALUES (1, 'n1', 0.3)", []),
         (plain, "", "UPDATE t SET price = 0.30000000000000004 WHERE id = 2000", [low]),
@@ -54,6 +62,21 @@ import Testing
                     "", "UPDATE t SET data = 0 WHERE id = 3", ["t: id > 2"]
                 ),
                 (
+                    Self.readings("a, b DESC", rows: 2500), "", "UPDATE t SET c = 1 WHERE b = 7",
+                    ["t: (a, b) <= (2, 998)"]
+                ),
+                (Self.readings("a, b DESC", rows: 20_000), "", "", ["skipped t"]),
+                (
+                    Self.readings("a, b", rows: 4500)
+                        + " ;; INSERT INTO t VALUES (0, NULL, 0), (1, NULL, 0), (2, NULL, 0)", "",
+                    "UPDATE t SET c = 1 WHERE b IS NULL AND a = 2", ["t: (a, b) > (1, 1498) AND (a, b) <= (2, 2999)"]
+                ),
+                (
+                    Self.readings("a, b", rows: 9000) + " ;; INSERT INTO t VALUES (1, NULL, 0)", "",
+                    "UPDATE t SET c = 1 WHERE b IS NULL",
+                    ["t: (a, b) > (0, 6000) AND (a, b) <= (1, 2998)", "t: (a, b) > (1, 2998) AND (a, b) <= (1, 8998)"]
+                ),
+                (
                     "CREATE VIRTUAL TABLE t USING fts5(x)", "INSERT INTO t VALUES ('a'), ('b')",
                     "INSERT INTO t VALUES ('a') ;; INSERT INTO t VALUES ('b')", ["skipped t"]
                 ),
@@ -90,6 +113,52 @@ import Testing
         withExtendedLifetime(server) {}
     }
 
+    @Test("a table that is locked or hidden by row security is skipped, and delays nothing", TestEngine.needsPostgres)
+    func unreadable() async throws {
+        let server = try PostgresServer()
+        let place = try server.database("a")
+        let (service, maintenance) = (try DatabaseConnection(place), try DatabaseConnection(place))
+        let setup = """
+            CREATE ROLE service ;; GRANT CREATE ON SCHEMA public TO service ;; SET ROLE service ;; \
+            CREATE TABLE hidden (id INT PRIMARY KEY) ;; CREATE TABLE locked (id INT PRIMARY KEY DEFAULT 0) ;; \
+            ALTER TABLE hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY ;; CREATE TABLE plain (id INT)
+            """
+        for statement in setup.split(separator: " ;; ") { try service.run(String(statement)) }
+        for statement in ["BEGIN", "LOCK locked"] { try maintenance.run(statement) }
+        let connection = WALConnection("us", service.backend)
+        let sample = try await connection.transaction {
+            try await $0.sample(RowScan(cursor: .start, milliseconds: .max))
+        }
+        #expect(sample.ranges.filter { $0.checksum != nil }.map(\.table) == ["plain"])
+        _ = try? await connection.transaction { try await $0.catalog.volatileDefaults() }
+        withExtendedLifetime((server, maintenance)) {}
+    }
+
+    @Test("a pass ends although rows are appended faster than it reads them", arguments: [1, 2]) func growing(
+        group: Int
+    )
+        async throws
+    {
+        let directory = try TemporaryDirectory()
+        let database = try DatabaseConnection(directory.appending("data"))
+        for sql in Self.readings("a, b", rows: 9000).split(separator: " ;; ") { try database.run(String(sql)) }
+        let connection = WALConnection("us", database.backend)
+        var (pass, report) = (ComparisonPass(), ComparisonReport())
+        for round in 1...20 where report.lastPass == nil {
+            let scan = RowScan(cursor: pass.cursor, milliseconds: 0, ends: pass.ends)
+            let sample = try await connection.transaction { try await $0.sample(try RowScan(scan.fields)) }
+            pass.record(
+                ["us": sample],
+                like: try RowSample(sample.fields),
+                of: ["us"],
+                in: &report,
+                now: .init(milliseconds: 1)
+            )
+            try database.run("\(Self.numbers) INSERT INTO t SELECT \(group), \(round * 10_000) + i, 0 FROM s")
+        }
+        #expect(try #require(report.lastPass).rows >= 9000 && report.skipped.isEmpty)
+    }
+
     private func check(_ places: [String], _ cases: [Case], volatile columns: String) async throws {
         let databases = try places.map { try DatabaseConnection($0) }
         let connections = databases.map { database in
@@ -104,7 +173,7 @@ import Testing
             }
             var (pass, report) = (ComparisonPass(), ComparisonReport())
             while report.lastPass == nil {
-                let scan = RowScan(cursor: pass.cursor, milliseconds: 0)
+                let scan = RowScan(cursor: pass.cursor, milliseconds: 0, ends: pass.ends)
                 let first = try await connections[0].transaction { try await $0.sample(scan) }
                 let second = try #require(try await connections[1].transaction { try await $0.sample(like: first) })
                 pass.record(

@@ -15,6 +15,9 @@ extension StoreState {
         }
     }
 
+    /// How long ago the comparison last finished a pass through all tables; nil if it never has.
+    var lastPassAgeMilliseconds: Int64? { comparison.lastPass.map { max(0, now.milliseconds(since: $0.finished)) } }
+
     /// A sentence for each region and each table that the comparison leaves out.
     var comparisonNotes: [String] {
         queues.compactMap { queue in

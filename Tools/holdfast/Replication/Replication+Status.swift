@@ -24,7 +24,8 @@ extension Replication {
             let state = try argument.openReader().state()
             let wal = try state.requireWAL(argument.store)
             let printer = ListPrinter(format.forList)
-            var notes: [String] = []
+            let age = state.lastPassAgeMilliseconds
+            var notes = age.map { ["The last complete comparison of the rows ended \(durationText($0)) ago."] } ?? []
             for (status, queue) in state.regions {
                 let problem =
                     state.walProblem(of: queue, in: argument.store)
@@ -39,7 +40,7 @@ extension Replication {
                         Field("head", wal.head?.index), Field(json: "log", wal.id),
                         Field(json: "deployment", wal.deployment), Field(json: "finding", problem?.finding).unlessNull,
                         Field(json: "action", problem?.action).unlessNull,
-                    ] + state.comparison.fields(of: queue.region)
+                    ] + state.comparison.fields(of: queue.region) + [Field(json: "lastPassAgeMs", age).unlessNull]
                 )
             }
             try printer.end(empty: "The deployment has no region.", notes: notes + state.comparisonNotes)

@@ -8,6 +8,9 @@ protocol Catalog {
     func tables() async throws -> [CatalogTable]
     func columns(of table: CatalogTable) async throws -> [CatalogColumn]
 
+    /// Whether an index returns the rows of a table in the ascending order of these columns.
+    func hasIndex(on table: CatalogTable, orderedBy columns: String) async -> Bool
+
     /// The columns whose default is a sequence, the clock or a random number.
     func volatileDefaults() async throws -> [(table: String, name: String, expression: String)]
 
@@ -37,12 +40,14 @@ struct CatalogColumn {
     /// The column's place in the primary key, counted from 1; 0 for other columns.
     let keyPlace: Int
     let collation: String
+    /// Whether the column is in the primary key and can be NULL nevertheless, which only SQLite allows.
+    let isNullableKey: Bool
 
-    /// Decodes a row with these three fields.
+    /// Decodes a row with these four fields.
     init?(_ row: String) {
         let fields = SQLDialect.fields(row)
-        guard fields.count == 3, let keyPlace = Int(fields[1]) else { return nil }
-        (name, self.keyPlace, collation) = (fields[0], keyPlace, fields[2])
+        guard fields.count == 4, let keyPlace = Int(fields[1]) else { return nil }
+        (name, self.keyPlace, collation, isNullableKey) = (fields[0], keyPlace, fields[2], fields[3] == "1")
     }
 }
 
@@ -61,7 +66,6 @@ extension Catalog {
 
 extension WALTransaction {
     var catalog: any Catalog {
-        // A table that cannot be read casts no doubt on the health of the database.
         let query: RegionService.Query = { [connection] in try await connection.inspect($0) }
         return dialect == .sqlite ? SQLiteCatalog(query: query) : PostgresCatalog(query: query)
     }

@@ -19,6 +19,8 @@ struct ComparisonPass: Sendable {
     private static let rangesMax = 3
 
     private(set) var cursor: ComparisonReport.Cursor
+    /// The ``RowSample/ends`` of the primary's last sample.
+    private(set) var ends: [[String]] = []
     /// The number of the operator's last request when the pass began, if it runs without pauses; otherwise nil.
     let urgentFor: UInt64?
     /// False for a pass that continues the work of another process, and so has not seen all rows.
@@ -54,7 +56,7 @@ struct ComparisonPass: Sendable {
             let checksums = samples.mapValues { $0.extraTables.contains(name) ? "present" : RowSample.Range.absent }
             judge(RowSample.Range(table: name), by: checksums, regions, &report)
         }
-        if let next = primary.next { cursor = next } else { finish(&report, now: now) }
+        if let next = primary.next { (cursor, ends) = (next, primary.ends) } else { finish(&report, now: now) }
         (report.cursor, report.rows) = (cursor, rows)
         report.normalise()
     }

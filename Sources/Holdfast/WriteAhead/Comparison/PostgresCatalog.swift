@@ -7,6 +7,8 @@ struct PostgresCatalog: Catalog {
         ("bytea_output", "hex"), ("lc_monetary", "C"),
         // A range must use the index of the primary key even if the table's statistics are outdated.
         ("enable_sort", "off"), ("jit", "off"),
+        // A table whose policies would hide rows then raises an error, and is reported as not compared.
+        ("row_security", "off"),
         // The region's writes wait while a range is read.
         ("lock_timeout", "100"), ("statement_timeout", "1500"),
     ]
@@ -44,7 +46,7 @@ struct PostgresCatalog: Catalog {
             """
         return try await query(
             """
-            SELECT \(SQLDialect.postgres.joined("attname", place, collation)) FROM pg_attribute
+            SELECT \(SQLDialect.postgres.joined("attname", place, collation, "0")) FROM pg_attribute
             LEFT JOIN pg_constraint ON conrelid = attrelid AND contype = 'p'
             LEFT JOIN pg_collation ON pg_collation.oid = attcollation
             WHERE attrelid = to_regclass(\(SQLDialect.postgres.literal(String(table.sql.trimmingPrefix("ONLY ")))))
@@ -53,7 +55,11 @@ struct PostgresCatalog: Catalog {
         ).compactMap(CatalogColumn.init)
     }
 
+    func hasIndex(on table: CatalogTable, orderedBy columns: String) -> Bool { true }
+
     func volatileDefaults() async throws -> [(table: String, name: String, expression: String)] {
+        // Reading a default needs a lock on its table, for which the region's writes must not wait.
+        try await configure()
         let functions =
             "nextval|now|timeofday|(clock|statement|transaction)_timestamp|random[a-z_]*|uuid[a-z_]*v[147][a-z]*"
         let expression = "coalesce(pg_get_expr(adbin, adrelid), 'GENERATED AS IDENTITY')"

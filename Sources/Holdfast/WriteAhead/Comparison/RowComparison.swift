@@ -119,7 +119,7 @@ struct RowComparison {
     {
         var request = WALDelivery(to: replay.region, log: log, .read)
         let milliseconds = pass.urgentFor == nil ? Self.sampleMilliseconds : Self.urgentSampleMilliseconds
-        request.scan = RowScan(cursor: pass.cursor, milliseconds: milliseconds)
+        request.scan = RowScan(cursor: pass.cursor, milliseconds: milliseconds, ends: pass.ends)
         let samples = await exchange.collect(from: others, waking: target.signal) {
             try? await replay.exchange(request)?.sample
         }

@@ -6,6 +6,8 @@ struct RowScan: Sendable {
     var cursor: ComparisonReport.Cursor
     /// The primary begins no further range after this time.
     var milliseconds: Int64
+    /// The ``RowSample/ends`` of the previous sample.
+    var ends: [[String]] = []
 }
 
 /// The checksums of consecutive ranges of rows in one database, at one position of the log.
@@ -38,6 +40,8 @@ struct RowSample: Sendable {
     var from: String
     /// Where the next sample begins; nil after the last table.
     var next: ComparisonReport.Cursor?
+    /// The keys beyond which the pass leaves the rows of the next table to the following pass.
+    var ends: [[String]] = []
     var excluded: [String]
     var ranges: [Range] = []
     /// The tables between ``from`` and ``next`` that the primary lacks.
@@ -57,10 +61,11 @@ extension ComparisonReport.Cursor {
 }
 
 extension RowScan {
-    var fields: JSONFields { ["from": cursor.fields, "ms": milliseconds] }
+    var fields: JSONFields { ["from": cursor.fields, "ms": milliseconds, "ends": ends] }
 
     init(_ fields: JSONFields) throws(JSONError) {
         (cursor, milliseconds) = (try ComparisonReport.Cursor(try fields.required("from")), try fields.required("ms"))
+        ends = try fields.optional("ends") ?? []
     }
 }
 
@@ -86,7 +91,7 @@ extension RowSample {
     var fields: JSONFields {
         [
             "position": position, "from": from, "next": next?.fields, "excluded": excluded,
-            "ranges": ranges.map(\.fields), "extraTables": extraTables, "ms": milliseconds,
+            "ranges": ranges.map(\.fields), "extraTables": extraTables, "ms": milliseconds, "ends": ends,
         ]
     }
 
@@ -95,6 +100,6 @@ extension RowSample {
         (excluded, extraTables) = (try fields.required("excluded"), try fields.required("extraTables"))
         next = try fields.optional("next", JSONFields.self).map(ComparisonReport.Cursor.init(_:))
         ranges = try fields.required("ranges", [JSONFields].self).map(Range.init(_:))
-        milliseconds = try fields.required("ms")
+        (milliseconds, ends) = (try fields.required("ms"), try fields.optional("ends") ?? [])
     }
 }

@@ -30,9 +30,15 @@ struct SQLiteCatalog: Catalog {
             coalesce((SELECT upper(coll) FROM pragma_index_list(\(name)) AS list, pragma_index_xinfo(list.name) AS part
             WHERE origin = 'pk' AND part.name = field.name), 'BINARY')
             """
-        return try await query(
-            "SELECT \(SQLDialect.sqlite.joined("name", "pk", collation)) FROM pragma_table_info(\(name)) AS field"
-        ).compactMap(CatalogColumn.init)
+        let fields = SQLDialect.sqlite.joined("name", "pk", collation, #"(pk AND NOT "notnull")"#)
+        return try await query("SELECT \(fields) FROM pragma_table_info(\(name)) AS field").compactMap(
+            CatalogColumn.init
+        )
+    }
+
+    /// The connection returns only the first column of a plan, but a sort shows as a second step.
+    func hasIndex(on table: CatalogTable, orderedBy columns: String) async -> Bool {
+        (try? await query("EXPLAIN QUERY PLAN SELECT 1 FROM \(table.sql) ORDER BY \(columns)"))?.count ?? 1 <= 1
     }
 
     func volatileDefaults() async throws -> [(table: String, name: String, expression: String)] {

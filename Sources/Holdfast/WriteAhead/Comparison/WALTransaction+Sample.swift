@@ -14,18 +14,22 @@ extension WALTransaction {
         var sample = RowSample(position: cursor.position, from: scan.cursor.table, excluded: excluded)
         var tables = try await tables(of: sample)[...]
         var (after, bytes) = (tables.first?.name == scan.cursor.table ? scan.cursor.after : nil, 0)
+        sample.ends = after == nil ? [] : scan.ends
         while let table = tables.first {
             var range = RowSample.Range(table: table.name)
             let skipped = try await reasonForSkipping {
-                range = try await TableRanges(table, excluding: excluded, in: self).range(after: after)
+                let ranges = try await TableRanges(table, excluding: excluded, in: self)
+                if let key = after { after = try await ranges.skippingNewRows(after: key, ends: &sample.ends) }
+                range = try await ranges.range(after: after)
             }
             range.skipped = skipped
             sample.ranges.append(range)
             after = range.through
-            if after == nil { tables.removeFirst() }
+            if after == nil { (tables, sample.ends) = (tables.dropFirst(), []) }
             bytes += range.encodedBytes
             if bytes >= Self.sampleBytes || System.elapsedMilliseconds - began >= scan.milliseconds { break }
         }
+        while sample.ends.joined().joined().count > Self.sampleBytes / 2 { sample.ends.removeLast() }
         sample.next = tables.first.map { ComparisonReport.Cursor(table: $0.name, after: after) }
         return try await finished(sample, since: began)
     }
