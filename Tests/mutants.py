@@ -436,7 +436,7 @@ MUTANTS = [
     (
         "R2: a request that aborts its transaction runs again",
         WAL + "WALWriter.swift",
-        "request.abortError = aborted.cause",
+        "(request.abort, request.mustRunFirst) = ((aborted.cause, transaction.cursor), true)",
         "if !ON { @ }",
         "WALWriteTests/aborting",
     ),
@@ -527,8 +527,8 @@ MUTANTS = [
     (
         "R7: a marked primary stays",
         WAL + "WALCommand+Execute.swift",
-        "guard !report.fits, region ==",
-        "guard !ON, !report.fits, region ==",
+        "guard !report.fits else",
+        "guard !ON, !report.fits else",
         "WALResyncTests/promotion",
     ),
     (
@@ -652,7 +652,7 @@ MUTANTS = [
     ),
     (
         "Holdfast's rows change outside their transaction",
-        WAL + "Database/WALConnection.swift",
+        WAL + "Database/WALTransaction.swift",
         "dialect.isMarked(nonce)",
         'ON ? "1 = 1" : @',
         "WALConnectionLossTests/sqlite",
@@ -663,6 +663,97 @@ MUTANTS = [
         "if transaction.cursor != start,",
         "if !ON, transaction.cursor != start,",
         "WALConnectionLossTests/postgres",
+    ),
+    (
+        "a write's temporary objects stay",
+        WAL + "Database/SQLiteSession.swift",
+        'guard state.last == "1" else',
+        'guard !ON, state.last == "1" else',
+        "GroupingTests/sqlite",
+    ),
+    (
+        "a write's pragmas stay",
+        WAL + "Database/SQLiteSession.swift",
+        "where own != found",
+        "@ && !ON",
+        "GroupingTests/sqlite",
+    ),
+    (
+        "a write's settings stay",
+        WAL + "Database/PostgresSession.swift",
+        "RESET ALL; \\(settings",
+        '\\(ON ? "" : "RESET ALL;") \\(settings',
+        "GroupingTests/postgres",
+    ),
+    (
+        "a request is rejected for uncommitted writes",
+        WAL + "WALWriter.swift",
+        "if applied.isEmpty { results",
+        "if ON || applied.isEmpty { results",
+        "WALWriteTests/uncommitted",
+    ),
+    (
+        "a request is rejected for outdated rows",
+        WAL + "WALWriter.swift",
+        "abort.cursor ?? transaction.cursor == transaction.cursor",
+        "ON || @",
+        "WALWriteTests/stale",
+    ),
+    (
+        "the application's error is classified by its text",
+        WAL + "Database/ErrorCause.swift",
+        "await driverError(in: error)",
+        "ON ? error : @",
+        "WALDatabaseTests/own",
+    ),
+    (
+        "corruption rejects a request",
+        WAL + "Database/ErrorCause.swift",
+        "guard cause != .corruption,",
+        "guard ON || cause != .corruption,",
+        "WALFitnessTests/corrupt",
+    ),
+    (
+        "corruption that a sample meets is ignored",
+        WAL + "Database/Corruption.swift",
+        "finding?.isConfirmed = true",
+        "finding?.isConfirmed = !ON",
+        "WALFitnessTests/sampled",
+    ),
+    (
+        "a stuck region is promoted",
+        "Sources/Holdfast/Commands/FailoverCommand+Execute.swift",
+        "if version >= FailoverCommand.stuckVersion,",
+        "if !ON, version >= FailoverCommand.stuckVersion,",
+        "WALFitnessTests/stuck",
+    ),
+    (
+        "a pass follows a growing table",
+        WAL + "Comparison/TableRanges.swift",
+        "guard after.count == key.count else",
+        "guard !ON, after.count == key.count else",
+        "RowChecksumTests/growing",
+    ),
+    (
+        "a table without an ordered index is compared",
+        WAL + "Comparison/TableRanges.swift",
+        "guard !self.key.isEmpty,",
+        "@ !ON,",
+        "RowChecksumTests/sqlite",
+    ),
+    (
+        "row security hides rows from the comparison",
+        WAL + "Comparison/PostgresCatalog.swift",
+        '("row_security", "off")',
+        '("row_security", ON ? "on" : "off")',
+        "RowChecksumTests/unreadable",
+    ),
+    (
+        "GRDB keeps a schema that was rolled back",
+        "Sources/HoldfastGRDB/Backend+GRDB.swift",
+        "try db.clearSchemaCacheAfterMigration()",
+        "if !ON { @ }",
+        "GroupingTests/sqlite",
     ),
     (
         "a transient error is a rejection",
@@ -1005,9 +1096,13 @@ def module_of(file: str) -> str:
 
 def needs_servers(file: str, suites: str) -> bool:
     return file.startswith(ETCD) or suites in (
+        "GroupingTests/postgres",
+        "GroupingTests/sqlite",
         "NemesisTests",
         "OutboxRepairTests/order",
+        "RowChecksumTests/unreadable",
         "WALConnectionLossTests/postgres",
+        "WALWriteTests/uncommitted",
     )
 
 
