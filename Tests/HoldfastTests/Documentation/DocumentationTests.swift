@@ -8,9 +8,11 @@ import Testing
 @testable import HoldfastTool
 
 @Suite("The examples of the documentation", .throttled) struct DocumentationTests {
-    @Test("each example in the documentation is the one that is compiled here", arguments: examples) func text(
-        example: Example
-    ) throws {
+    @Test(
+        "each example in the documentation is the one that is compiled here",
+        arguments: examples + threeRegionsExamples
+    )
+    func text(example: Example) throws {
         #expect(try example.block() == example.body(), "copy the block of \(example.file) into \(example.source)")
     }
 

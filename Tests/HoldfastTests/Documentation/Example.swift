@@ -21,7 +21,7 @@ struct Example: Sendable, CustomTestStringConvertible {
         .filter { !$0.hasPrefix(".package") }
         let number = try #require(Int(name.drop { !$0.isNumber }))
         let lines = blocks[number - 1].components(separatedBy: "\n").dropLast()
-        return Array(lines.first == "import Holdfast" ? lines.dropFirst(2) : lines)
+        return Array(lines.drop { $0.hasPrefix("import ") || $0.isEmpty })
     }
 
     /// The body of the function that was compiled, line by line.
