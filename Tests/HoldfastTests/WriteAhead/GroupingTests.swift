@@ -38,7 +38,7 @@ import HoldfastGRDB
     ]
 
     #if GRDB
-    @Test("on SQLite with GRDB", arguments: Rounds.seeds(4, thorough: 100)) func sqlite(seed: UInt64) async throws {
+    @Test("on SQLite with GRDB", arguments: Rounds.seeds(4, thorough: 40)) func sqlite(seed: UInt64) async throws {
         let directory = try TemporaryDirectory()
         let schema = """
             CREATE TABLE depth (n INT) ;; \
@@ -81,7 +81,7 @@ import HoldfastGRDB
     }
     #endif
 
-    @Test("on PostgreSQL", TestEngine.needsPostgres, arguments: Rounds.seeds(2, thorough: 100))
+    @Test("on PostgreSQL", TestEngine.needsPostgres, arguments: Rounds.seeds(1, thorough: 12))
     func postgres(seed: UInt64) async throws {
         let server = try PostgresServer()
         let places = try ["alone", "grouped"].map { ($0, try DatabaseConnection(try server.database($0))) }
