@@ -50,7 +50,8 @@ import HoldfastGRDB
             "PRAGMA case_sensitive_like = ON ;; INSERT OR ROLLBACK INTO notes VALUES (0, '')",
             "INSERT INTO depth VALUES (0) ;; " + Self.note("(SELECT count(*) FROM depth)"), Self.note("'a' LIKE 'A'"),
             "CREATE TEMP TRIGGER stamp AFTER INSERT ON notes BEGIN UPDATE notes SET value = # WHERE id = 0; END",
-            "migrate", "migrate ;; " + Self.failing, "SAVEPOINT own ;; migrate ;; ROLLBACK TO own",
+            "migrate ;; " + Self.note("(SELECT count(*) FROM sqlite_master)"), "migrate ;; " + Self.failing,
+            "SAVEPOINT own ;; migrate ;; ROLLBACK TO own",
             "DROP TABLE setting",
         ]
         try await check(
@@ -70,10 +71,9 @@ import HoldfastGRDB
                         rows = try String.fetchAll(db, sql: String(step))
                         continue
                     }
-                    rows = ["existed: \(try db.tableExists("setting"))"]
-                    try db.create(table: "setting", options: .ifNotExists) { $0.column("value") }
-                    rows[0] +=
-                        ", columns: \(try db.columns(in: "setting").count), exists: \(try db.tableExists("setting"))"
+                    if try !db.tableExists("setting") { try db.create(table: "setting") { $0.column("value") } }
+                    // This fills GRDB's cache, as inserting a record would.
+                    rows = ["\(try db.tableExists("setting"))"]
                 }
                 return rows.first.map { Array($0.utf8) }
             }
