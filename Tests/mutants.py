@@ -702,8 +702,8 @@ MUTANTS = [
     (
         "the application's error is classified by its text",
         WAL + "Database/ErrorCause.swift",
-        "await driverError(in: error)",
-        "ON ? error : @",
+        "await driverError(among: suspects)",
+        "ON ? suspects.first : @",
         "WALDatabaseTests/own",
     ),
     (

@@ -24,7 +24,11 @@ import Testing
     @Test("the application's own error is final whatever its text, unless it wraps the driver's") func own()
         async throws
     {
-        enum Refusal: Error { case text(String), wrapped(any Error) }
+        enum Refusal: Error, CustomStringConvertible {
+            case text(String), wrapped(any Error)
+
+            var description: String { if case .text(let text) = self { text } else { "The order was not saved." } }
+        }
         let directory = try TemporaryDirectory()
         let backend = try DatabaseConnection(directory.appending("data")).backend
         for (text, cause) in [("database is locked", ErrorCause.transient), ("file is not a database", .corruption)] {

@@ -55,6 +55,13 @@ import Testing
         #expect(try await connection.receive(probe).fits)
         try await connection.corruption.retest(on: connection)
         #expect(try await !connection.receive(probe).fits)
+        region.faults.withLock {
+            $0.beforeStatement = { statement, _ in
+                if statement.contains("items") { throw DatabaseConnection.Failure(message: "database is locked") }
+            }
+        }
+        try await connection.corruption.retest(on: connection)
+        #expect(connection.corruption.error != nil, "a retest that meets a lock proves no repair")
     }
 
     private static let damage = Data(repeating: 63, count: 4096)

@@ -54,27 +54,38 @@ final class Corruption: Sendable {
     }
 
     /// Repeats what has met the corruption, without any effect, and confirms the finding or forgets it.
+    ///
+    /// A repetition that is cut short, for example by a lock, proves nothing, and leaves the finding as it is.
     func retest(on connection: WALConnection) async throws {
         guard let witness = finding.withLock({ $0?.witness }) else { return }
         let before = count.withLock { $0 }
-        try await connection.withoutCommit { transaction in
-            // Only corruption matters here. The table may be gone by now, or the write be invalid.
-            switch witness {
-            case .write(let entry): _ = try? await transaction.apply(entry, isNew: false)
-            case .inspection(let statement):
-                try await transaction.catalog.configure()
-                _ = try? await connection.inspect(statement)
-            case .ownStatement: break
-            }
-        }
+        let hasPassed = try await connection.withoutCommit { try await Self.passes(witness, in: &$0) }
         let isFoundAgain = count.withLock { $0 > before }
         finding.withLock { finding in
-            guard isFoundAgain else {
-                finding = nil
-                return
-            }
-            finding?.isConfirmed = true
             finding?.foundAt = System.elapsedMilliseconds
+            if isFoundAgain { finding?.isConfirmed = true } else if hasPassed { finding = nil }
+        }
+    }
+
+    /// Whether the witness succeeds, or fails for good: the table may be gone by now, or the write be invalid.
+    private static func passes(_ witness: Witness, in transaction: inout WALTransaction) async throws -> Bool {
+        switch witness {
+        case .write(let entry):
+            do {
+                guard case .postponed = try await transaction.apply(entry, isNew: false) else { return true }
+                return false
+            } catch {
+                return (error as? WALTransaction.Aborted)?.kind == .rejected
+            }
+        case .inspection(let statement):
+            try await transaction.catalog.configure()
+            do {
+                _ = try await transaction.connection.inspect(statement)
+                return true
+            } catch {
+                return !transaction.connection.backend.retries(error)
+            }
+        case .ownStatement: return true
         }
     }
 }

@@ -80,29 +80,32 @@ extension ReplicatedDatabase.Backend {
     /// overrides ``isTransient``, because it must never reject a request.
     func cause(of error: any Error, applying value: [UInt8]) async -> ErrorCause {
         var cause = error is CancellationError ? .transient : ErrorCause.write
-        if ErrorCause(describing: error, quoting: value) != .write, let found = await driverError(in: error) {
-            cause = ErrorCause(describing: found, quoting: value)
-        }
+        let suspects = Self.errors(in: error).filter { ErrorCause(describing: $0, quoting: value) != .write }
+        if let found = await driverError(among: suspects) { cause = ErrorCause(describing: found, quoting: value) }
         guard cause != .corruption, let verdict = isTransient(error) else { return cause }
         return verdict ? .transient : .write
     }
 
-    /// Finds the driver's error in `error`, which may be that error itself.
-    private func driverError(in error: any Error) async -> (any Error)? {
+    /// The error itself, and those that it wraps, which its description need not mention.
+    private static func errors(in error: any Error) -> [any Error] {
+        var (errors, level): ([any Error], [Any]) = ([], [error])
+        // The depth is limited, because an error can reference an object graph with cycles.
+        for _ in 0..<5 {
+            errors += level.compactMap { $0 as? any Error }
+            level = level.flatMap { Mirror(reflecting: $0).children.prefix(16).map(\.value) }
+        }
+        return errors
+    }
+
+    /// The first of these errors that comes from the driver.
+    private func driverError(among errors: [any Error]) async -> (any Error)? {
+        guard !errors.isEmpty else { return nil }
         do {
             // This fails on both engines, and so reveals the type of the driver's errors.
             _ = try await connection("RELEASE SAVEPOINT holdfast_no_such_savepoint")
-            return error
+            return errors.first
         } catch let example {
-            guard !(example is CancellationError) else { return error }
-            var level: [Any] = [error]
-            // The depth is limited, because an error can reference an object graph with cycles.
-            for _ in 0..<5 {
-                let errors = level.compactMap { $0 as? any Error }
-                if let found = errors.first(where: { type(of: $0) == type(of: example) }) { return found }
-                level = level.flatMap { Mirror(reflecting: $0).children.prefix(16).map(\.value) }
-            }
-            return nil
+            return errors.first { example is CancellationError || type(of: $0) == type(of: example) }
         }
     }
 }
