@@ -139,6 +139,33 @@ class RestoreTest(RestoringTest):
         refused = self.restore("old", "--to", "r1", "--prefix", "new/", "--epoch", 2)
         self.assertEqual(refused.returncode, 75, refused.stderr)
 
+    def test_every_form_of_a_backup_is_restored_or_the_error_says_how(self) -> None:
+        node = self.replica("--deployment", "us,eu")
+        until(lambda: node.ask("GET", "/ready").status == 200)
+        node.post("/append?region=eu", writes([1, 2]))
+        node.post("/snapshot")
+        shutil.copy(max((node.directory / "snapshots").iterdir()), "snapshot")
+        subprocess.run(["curl", "-sfd", "", "--noproxy", "*", "-o", "download", f"{node.url}/backup"], check=True)
+        (self.directory / "dump").write_text(self.succeeds(tool("dump", node.url)))
+        self.succeeds(tool("backup", node.url, "--to", "backup"))
+        subprocess.run("tar cf tar backup && gzip -c download >gzip", shell=True, check=True)
+        for file in "snapshot", "download", "dump", "tar", "gzip":
+            with self.subTest(file):
+                outcomes = [tool("restore", file, "--to", "new", "--yes"), self.restore(file, "--to", "new")]
+                self.assertEqual([outcome.returncode for outcome in outcomes], [66, 66])
+                (advice,) = {outcome.stderr.splitlines()[0].split(": ", 1)[1] for outcome in outcomes}
+                if file in ("tar", "gzip"):
+                    self.assertRegex(advice, f"{file}.*unpack it")
+                    continue
+                command = advice.rsplit(": ", 1)[1].replace("DIR", f"{file}-1").replace("FILE", file)
+                subprocess.run(f"PATH={PROGRAMS}:$PATH; {command}", shell=True, check=True, capture_output=True)
+                self.succeeds(tool("restore", f"{file}-1", "--to", f"{file}-2", "--yes"))
+                self.assertEqual([row["key"] for row in self.rows("records", f"{file}-2")], ["k1", "k2"])
+        dashes = [tool(verb, "backup", "--to", "-") for verb in ("backup", "restore", "compact", "recover")]
+        dashes += [tool("load", "-", "dump"), self.restore("backup", "--to", "-", "--epoch", 1)]
+        self.assertEqual([(each.returncode, "standard input" in each.stderr) for each in dashes], [(64, True)] * 6)
+        self.assertFalse((self.directory / "-").exists())
+
     def test_the_history_and_a_stopped_replica_start_a_new_log(self) -> None:
         old = self.replica(name="old")
         old.post("/configure", DEPLOYMENT)

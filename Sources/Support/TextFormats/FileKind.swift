@@ -38,8 +38,7 @@ enum FileKind {
         if let kind = others.first(where: { bytes.starts(with: $0.beginning) }) {
             return ForeignInput(what: kind.what, advice: kind.advice)
         }
-        // LMDB's magic number in the first page of a store's data file.
-        if bytes.count >= 20, bytes[16..<20].elementsEqual([0xDE, 0xC0, 0xEF, 0xBE]) {
+        if isDataFile(bytes) {
             return ForeignInput(
                 what: "the data file of a store",
                 advice: "Print its entries with 'holdfast records STORE --values base64'."
@@ -47,4 +46,7 @@ enum FileKind {
         }
         return nil
     }
+
+    /// Whether the bytes have LMDB's magic number, as the first page of a store's data file does.
+    static func isDataFile(_ bytes: [UInt8]) -> Bool { bytes.dropFirst(16).starts(with: [0xDE, 0xC0, 0xEF, 0xBE]) }
 }

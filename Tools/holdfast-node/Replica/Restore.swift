@@ -6,6 +6,7 @@ import Logging
 import Platform
 import RaftApply
 import TextFormats
+import ToolOptions
 #if Etcd
 import EtcdLog
 #endif
@@ -58,6 +59,7 @@ struct Restore: AsyncParsableCommand {
         guard !source.isEmpty, !to.isEmpty else {
             throw ValidationError("The source and --to must not be empty. Give a path for each.")
         }
+        try refuseDash(asDirectory: to)
         guard !FileSystem.exists(to + "/" + DataFile.name) else {
             throw ValidationError("'\(printable(to))' contains a local store. Choose a new directory with --to.")
         }
@@ -65,6 +67,7 @@ struct Restore: AsyncParsableCommand {
 
     #if Etcd
     func run() async throws {
+        if let advice = BackupFile.advice(for: source) { throw Failure(.notFound, advice) }
         let (outcome, running): (ClusterRestore.Outcome, [EtcdLog.Neighbour])
         do {
             (outcome, running) = try await restore(etcd.etcd ?? "")

@@ -3,6 +3,7 @@ import Bytes
 import Holdfast
 import StoreTools
 import TextFormats
+import ToolOptions
 
 struct Load: ParsableCommand, Interruptible {
     static let configuration = CommandConfiguration(
@@ -28,7 +29,10 @@ struct Load: ParsableCommand, Interruptible {
     var file: String?
     @OptionGroup var format: FormatOption
 
-    func validate() throws { try checkPath(store) }
+    func validate() throws {
+        try checkPath(store)
+        try refuseDash(asDirectory: store)
+    }
 
     var afterInterruption: String? {
         Interruption.leftIncomplete(store)

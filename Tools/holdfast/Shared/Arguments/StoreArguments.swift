@@ -1,6 +1,7 @@
 import ArgumentParser
 import Holdfast
 import Platform
+import ToolOptions
 
 /// The store argument and `--wait`, for subcommands that change a store or need exclusive access to it.
 struct StoreArgument: ParsableArguments {
@@ -101,6 +102,7 @@ func checkPath(_ path: String, _ what: String = "The store's directory") throws 
 
 /// Refuses a path where no directory can be created, with a clearer message than the system's.
 func checkNewDirectory(_ store: String) throws {
+    try refuseDash(asDirectory: store)
     if FileSystem.exists(store) {
         guard !FileSystem.isDirectory(store) else { return }
         throw Failure(.alreadyExists, "'\(store)' already exists, and is not a directory.")

@@ -122,6 +122,7 @@ enum Advice {
     /// The message for a path without a store, where `init` is not suggested; `said` is the library's message.
     fileprivate static func missing(_ path: String, _ said: String) -> String {
         let isRestore = HoldfastTool.subcommand == "restore"
+        if isRestore, let advice = BackupFile.advice(for: path) { return advice }
         let noun = isRestore ? "neither a backup nor a store" : "not a store"
         let what =
             if !FileSystem.exists(path) {

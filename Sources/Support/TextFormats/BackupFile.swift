@@ -1,0 +1,22 @@
+private import Platform
+
+/// Recognises the forms of a backup that are a single file, whereas `restore` takes a directory.
+package enum BackupFile {
+    /// Says what the file at `path` is, and how to get a store from it; nil if it is not a regular file.
+    package static func advice(for path: String) -> String? {
+        guard let bytes = try? File(regular: path, 0).read(atMost: 512) else { return nil }
+        let name = "'\(printable(path))'"
+        if FileKind.isDataFile(bytes) {
+            return "\(name) is the data file of a backup. Put it into a directory under the name data.mdb, and restore "
+                + "that directory: mkdir DIR && cp FILE DIR/data.mdb"
+        }
+        if bytes.starts(with: #"{"dump":"holdfast""#.utf8) {
+            return "\(name) is a dump. Create a store from it, which you can then use or restore: holdfast load "
+                + "DIR FILE"
+        }
+        let isTar = bytes.dropFirst(257).starts(with: "ustar".utf8)
+        let what = isTar ? "a tar archive" : FileKind.foreign(bytes)?.what ?? "a file"
+        return "\(name) is \(what), but a backup is a directory with the file data.mdb. If it contains a backup or a "
+            + "dump, unpack it first."
+    }
+}
