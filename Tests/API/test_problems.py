@@ -9,7 +9,7 @@ import signal
 import subprocess
 from unittest import mock
 
-from harness import DEPLOYMENT, ROOT, Node, Sickness, free_port, make_certificate, probe, tool, until, writes
+from harness import DEPLOYMENT, ROOT, Node, Sickness, ask, free_port, make_certificate, probe, tool, until, writes
 from test_replica_disks import append, fill
 from test_restore import RestoringTest
 
@@ -127,11 +127,13 @@ class ProblemTest(RestoringTest):
 
     def test_rows_that_differ(self) -> None:
         self.unpack("wal-compared")
-        node = self.local(name="wal-compared")
+        node = self.local("--probe-listen", f"127.0.0.1:{(port := free_port())}", name="wal-compared")
         self.reported(node, "rowsDiffer", 1)
         self.assertIn("table 't' (id > 1)", str(node.get("/overview").json["problems"]))
         self.assertEqual(node.metrics()['holdfast_rows_differ{region="eu",table="t",range="id > 1"}'], 1)
         self.assertEqual(node.metrics()['holdfast_region_problem{region="eu",problem="rowsDiffer"}'], 1)
+        public = ask(f"http://127.0.0.1:{port}", "GET", "/metrics").text
+        self.assertEqual(('holdfast_rows_differ{region="eu"} 1' in public, "id > 1" in public), (True, False))
 
     def test_a_replica_without_a_source_for_its_state(self) -> None:
         tool("init", "s", "--local", "us", "--regions", "us,eu")

@@ -41,7 +41,9 @@ package struct QueueMetrics: Sendable {
     }
 
     /// Adds every library metric that can be computed from the stored state.
-    package func add(to exposition: inout Exposition, _ statuses: [RegionStatus], now: Timestamp) {
+    ///
+    /// `namesRows`: Whether labels may contain the application's table names and primary keys.
+    package func add(to exposition: inout Exposition, _ statuses: [RegionStatus], now: Timestamp, namesRows: Bool) {
         for name in MetricName.allCases {
             guard let (kind, help) = name.known else { continue }
             let samples: Samples =
@@ -59,14 +61,14 @@ package struct QueueMetrics: Sendable {
                 }
             exposition.add(name.rawValue, kind, help: help, samples)
         }
-        if let comparison { add(comparison, to: &exposition) }
+        if let comparison { add(comparison, to: &exposition, namesRows: namesRows) }
     }
 
-    private func add(_ report: ComparisonReport, to exposition: inout Exposition) {
+    private func add(_ report: ComparisonReport, to exposition: inout Exposition, namesRows: Bool) {
         let differences: Samples = queues.flatMap { queue -> Samples in
             let region = ("region", queue.region.rawValue)
             let places = Set(report.differences.filter { $0.region == queue.region }.map { [$0.table, $0.range] })
-            guard !places.isEmpty else { return [([region], .whole(0))] }
+            guard namesRows, !places.isEmpty else { return [([region], .whole(places.isEmpty ? 0 : 1))] }
             return places.sorted { $0.lexicographicallyPrecedes($1) }.map {
                 ([region, ("table", printable($0[0])), ("range", printable($0[1]))], .whole(1))
             }

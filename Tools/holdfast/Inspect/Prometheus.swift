@@ -38,7 +38,7 @@ struct StoreExposition {
     /// The metrics in the Prometheus text format, which depends only on the store's state and the current time.
     var text: String {
         var exposition = Exposition()
-        metrics.add(to: &exposition, state.machine.regions, now: state.now)
+        metrics.add(to: &exposition, state.machine.regions, now: state.now, namesRows: true)
         for name in ToolMetricName.allCases { exposition.add(name.rawValue, .gauge, help: name.help, samples(name)) }
         return exposition.text
     }

@@ -67,8 +67,8 @@ extension Route {
             },
             .get("/metrics", .read, "Returns the metrics for Prometheus.", nil, returns: .other(type: "text/plain")) {
                 api,
-                _ in
-                .text(try await api.metrics())
+                request in
+                .text(try await api.metrics(namesRows: !request.access.isProbePort))
             },
             .get(
                 "/openapi.json",

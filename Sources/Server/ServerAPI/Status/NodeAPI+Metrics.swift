@@ -9,7 +9,8 @@ extension NodeAPI {
     /// The timeout for reading from etcd, after which the cluster's metrics are omitted.
     private static let logMilliseconds: Int64 = 1000
 
-    func metrics() async throws -> String {
+    /// Returns all metrics; only with `namesRows` do labels contain the application's table names and primary keys.
+    func metrics(namesRows: Bool) async throws -> String {
         var exposition = Exposition()
         let facts = try await observer.facts()
         let (view, stored, server) = (facts.view, facts.metrics, facts.server)
@@ -19,7 +20,7 @@ extension NodeAPI {
         let status = try ClusterStatus(try await status(facts, progress, writeFailure: failure, asksLeader: false))
         exposition.add(problems: status.problems("").map(\.kind))
         LibraryMetrics.shared.add(to: &exposition, regions: view.queues.map(\.region), isSending: backend.isSending)
-        stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time)
+        stored?.add(to: &exposition, view.machine?.statuses ?? [], now: backend.time, namesRows: namesRows)
         addDeployment(view, to: &exposition)
         addProblems(view, stored?.comparison, to: &exposition)
         if let disk = facts.space {
