@@ -6,9 +6,22 @@ import random
 import re
 import shutil
 import signal
+import subprocess
 import tomllib
 
-from harness import DEPLOYMENT, ROOT, SEED, ProgramTest, free_port, node_command, probe, tool, until, writes
+from harness import (
+    DEPLOYMENT,
+    ROOT,
+    SEED,
+    ProgramTest,
+    free_port,
+    make_certificate,
+    node_command,
+    probe,
+    tool,
+    until,
+    writes,
+)
 
 # The nodes that get this file have no deployment, so they never call its URL.
 GOOD = '# Receivers\n[regions.eu]\nurl = "http://127.0.0.1:1/"\n'
@@ -36,6 +49,8 @@ MISTAKES = {
     'authority = "missing.pem"': "cannot be read",
     "[region.ap]": "[regions.NAME]",
     "[regions.ap]": "no 'url'",
+    "west.url = 'http://127.0.0.1:1/'": '[regions."eu.west"]',
+    "[regions]\nsa.east.one.url = 'http://127.0.0.1:1/'": '[regions."sa.east.one"]',
     '[regions.ap]\nurl = "ftp://user:secret@127.0.0.1/"': "'url' cannot be used",
     DECLARED + 'automaticFailover = "yes"': "true or false",
     DECLARED + "entriesMax = 1.5": "fraction",
@@ -112,6 +127,55 @@ class ConfigurationTest(FileTest):
         until(lambda: receiver.received)
         self.assertEqual(receiver.received[0], ("k1", 'a"\\${URL} ${TOKEN} $TOKEN'))
 
+    def test_a_mistake_shows_the_variable_and_not_its_value(self) -> None:
+        texts = [f'{GOOD}{key} = "${{HIDDEN}}"' for key in ("headers-file", "authority", "certificate", "key")]
+        texts += [DECLARED.replace('"eu"', '"${HIDDEN}"'), DECLARED + 'tiers = [["${HIDDEN}"]]']
+        for text in [*texts, DECLARED.replace('local = "us"', 'local = "${HIDDEN}"')]:
+            for value in "-----BEGIN KEY-----\nsecret\n" * 20, "secret":
+                with self.subTest(text, value=value):
+                    outcome = node_command("check-config", self.file(text), HIDDEN=value)
+                    self.assertIn("${HIDDEN}", outcome.stdout + outcome.stderr)
+                    self.assertNotIn("secret", outcome.stdout + outcome.stderr)
+
+    def test_a_failed_delivery_shows_the_variable_and_not_its_value(self) -> None:
+        receiver, pem = self.receiver(), make_certificate(self.directory / "secret.pem")
+        receiver.status = 400
+        text = '[regions.eu]\nurl = "${EU}"\ncertificate = "${PEM}"\n[regions.ap]\nurl = "http://u:secret@${AP}/x"\n'
+        closed = f"127.0.0.7:{free_port()}"
+        variables = ["env", f"EU={receiver.url}/secret?secret", f"AP={closed}", f"PEM={pem}"]
+        node = self.local("--config", self.file(text), "--deployment", "us,eu,ap", wrapper=variables)
+        node.post("/replay?region=eu", {"attemptsMax": 1, "exhausted": "park"})
+        node.post("/append?region=eu&region=ap", writes([1]))
+        until(lambda: node.queue("eu")["dead"] == 1 and "Delivery to ap" in node.problems())
+        shown = node.log + "".join(node.get(path).text for path in ("/overview", "/metrics", "/dlq?region=eu"))
+        for text in ("${EU} answered 400", "http://${AP}/x did not respond", 'path="${PEM}"'):
+            self.assertIn(text, shown)
+        self.assertEqual(re.findall(f"secret|127.0.0.7|:{receiver.server_port}", shown), [])
+
+    def test_the_units_reload_fails_unless_the_node_will_use_the_file(self) -> None:
+        path = self.file(GOOD + 'headers.A = "${OLD}"\n')
+        node = self.local("--config", path, "--deployment", "us,eu", wrapper=["env", "OLD=1"])
+        (line,) = re.findall(r"ExecReload=\S+ (check-config.*)", (ROOT / "Packaging/holdfast-node.service").read_text())
+        words = line.replace("/etc/holdfast", str(self.directory)).replace("$MAINPID", str(node.process.pid)).split()
+        for text, variables, cause in [
+            ('headers.B = "${OLD}"', {"OLD": "1", "NEW": "2"}, ""),
+            ('headers.B = "${OLD}"', {"OLD": "2"}, "started: OLD."),
+            ('headers.B = "${NEW}"', {"NEW": "2"}, "started: NEW."),
+            (DECLARED, {}, "--deployment is given too"),
+        ]:
+            self.file(GOOD + text)
+            outcome = node_command(*words, **variables)
+            self.assertEqual((outcome.returncode, cause in outcome.stderr), (64 if cause else 0, True), outcome.stderr)
+
+    def test_the_password_for_etcd_may_end_with_a_line_feed(self) -> None:
+        etcdctl = ["etcdctl", "--endpoints", self.etcd]
+        for words in (["user", "add", "root:a b "], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
+            until(
+                lambda words=words: subprocess.run([*etcdctl, *words], capture_output=True, check=False).returncode == 0
+            )
+        node = self.replica("--user", "root", "--deployment", "us,eu", wrapper=["env", "ETCD_PASSWORD=a b \r\n"])
+        until(lambda: probe(node.port, "/ready") == 200)
+
 
 class DeclaredDeploymentTest(FileTest):
     def test_it_is_only_a_starting_point(self) -> None:
@@ -125,6 +189,12 @@ class DeclaredDeploymentTest(FileTest):
             node.start()
             self.assertEqual(node.ask("POST", "/append?region=eu", writes([3])).status, 507)
             self.assertEqual(node.get("/configuration").json, before)
+            until(lambda node=node: "regions us,eu, not us,ap" in node.log)
+            self.file(DECLARED + "automaticFailover = true\nentriesMax = 3\n")
+            until(lambda node=node: "automaticFailover false, not true; other limits for" in node.log)
+            self.assertIn("automaticFailover false, not true", node.problems())
+            node.post("/configure", {"automaticFailover": True, "entriesMax": 3, "historyCapacity": 99})
+            self.assertNotIn("declares", node.problems())
 
     def test_of_replicas_that_declare_at_once_only_one_succeeds(self) -> None:
         path = self.file("")

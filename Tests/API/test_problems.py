@@ -95,13 +95,14 @@ class ProblemTest(RestoringTest):
         config, tokens = pathlib.Path("regions.toml"), pathlib.Path("tokens")
         pem = make_certificate(self.directory / "client.pem")
         config.write_text(f'[regions.eu]\nurl = "{self.receiver().url}"\ncertificate = "{pem}"\n')
-        tokens.write_text(f"read {(token := os.urandom(16).hex())}\n")
+        tokens.write_text(f"operate {(token := os.urandom(16).hex())}\n")
         on_all_addresses = ["bash", "-c", 'exec "${@/#127.0.0.1:/0.0.0.0:}"', "-"]
         node = self.local("--config", config, "--http-tokens", tokens, "--deployment=us,eu", wrapper=on_all_addresses)
         node.token = token
         for file in config, tokens:
             file.write_text("[")
-        self.reported(node, "configuration credentials certificate exposed")
+        node.post("/configure", {"add": ["ap"]})
+        self.reported(node, "configuration credentials certificate exposed declaration")
         shutil.rmtree(node.directory)
         self.reported(node, "storeUnusable", 74)
 

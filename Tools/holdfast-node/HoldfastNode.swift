@@ -40,13 +40,19 @@ import ToolOptions
     }
 
     private static func run(_ words: [String]) async throws {
+        var command = try command(in: words)
+        if var command = command as? any AsyncParsableCommand { try await command.run() } else { try command.run() }
+    }
+
+    /// Parses the arguments of the program.
+    static func command(in words: [String]) throws -> any ParsableCommand {
         // If the arguments parse as `run` with --etcd, the first word is a replica's directory even if it is the name
         // of a subcommand. For a local node, such a directory must be written as a path, such as './status'.
         let isReplica = (try? Run.parse(words))?.replica.etcd != nil
         let arguments = isReplica ? ["run"] + words : words
-        var command = try parseAsRoot(arguments)
+        let command = try parseAsRoot(arguments)
         try command.checkRepeatedOptions(in: arguments)
-        if var command = command as? any AsyncParsableCommand { try await command.run() } else { try command.run() }
+        return command
     }
 }
 #else

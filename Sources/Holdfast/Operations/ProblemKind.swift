@@ -7,7 +7,7 @@ package enum ProblemKind: String, CaseIterable, Sendable {
     case logUnreachable, logRejectsWrites, etcdMember, etcdQuota
     case noLeader, replicaSilent, replicaUnreachable, needsSnapshot, clock
     // The deployment.
-    case noDeployment, awaitsPrimary, totalLimit
+    case noDeployment, declaration, awaitsPrimary, totalLimit
     // The node.
     case starting, storeUnusable, diskFull, diskLow, diskStalled, exposed, credentials, configuration, certificate
     // A region.

@@ -1,6 +1,8 @@
 #if Server
 import ArgumentParser
+import Foundation
 import Holdfast
+import Platform
 import ServerAPI
 import TextFormats
 
@@ -13,6 +15,9 @@ struct CheckConfig: ParsableCommand {
             user and with the node's environment. It opens no store and no connection. The exit code is 0 for a valid \
             file, and 64 otherwise.
 
+            A running node keeps the options and variables with which it was started. With --pid, the check also \
+            fails if the file conflicts with those options, or if a variable that it uses has changed since.
+
             Example:
               holdfast-node check-config regions.toml
             """
@@ -20,18 +25,55 @@ struct CheckConfig: ParsableCommand {
 
     @Argument(help: "The TOML file that a node gets with --config.", completion: .file())
     var file: String
+    @Option(help: "The process ID of a running node that is to reload the file.")
+    var pid: Int32?
 
     func run() throws {
         let content = try ConfigurationFile(file, beside: Settings())
+        if let pid { try checkReload(of: content, by: pid) }
         func list(_ regions: [RegionID]) -> String {
             regions.isEmpty ? "none" : regions.map(\.rawValue).sorted().joined(separator: ", ")
         }
         let addressed = Array(content.receivers.current.keys)
         print("'\(printable(file))' is valid. Regions with a URL: \(list(addressed)).")
-        guard let first = content.deployment?.configuration else { return }
-        print("A new node creates a deployment of \(list(first.regions)), with the primary \(first.local).")
+        guard let declaration = content.deployment else { return }
+        let first = declaration.change.configuration
+        let names = [list(first.regions), first.local.rawValue].map(declaration.concealment.applied)
+        print("A new node creates a deployment of \(names[0]), with the primary \(names[1]).")
         let others = addressed.filter { !first.regions.contains($0) }
         if !others.isEmpty { print("These regions are not in it, and get no queue: \(list(others)).") }
+    }
+
+    /// Throws unless the node in this process would make the same of the file as a node that starts now.
+    private func checkReload(of content: ConfigurationFile, by process: Int32) throws {
+        func words(_ name: String) throws(Failure) -> [String] {
+            do throws(SystemError) {
+                let bytes = try File(regular: "/proc/\(process)/\(name)", 0).read(atMost: 4 << 20)
+                return bytes.split(separator: 0).map { String(decoding: $0, as: UTF8.self) }
+            } catch {
+                let cause = "The process \(process) cannot be examined: \(errorText(error.number))."
+                throw Failure(.usage, cause + " Give --pid the ID of a running node, and run this as its user.")
+            }
+        }
+        let arguments = Array(try words("cmdline").dropFirst())
+        guard let node = try? HoldfastNode.command(in: arguments) as? Run, let path = node.config else {
+            throw Failure(.usage, "The process \(process) is not a holdfast-node with the option --config.")
+        }
+        let environment = try words("environ")
+        let changed = content.variables.sorted().filter { name in
+            let value = environment.first { $0.hasPrefix(name + "=") }?.dropFirst(name.count + 1)
+            return value?.trimmingWhitespace != System.variable(name)?.trimmingWhitespace
+        }
+        guard changed.isEmpty else {
+            throw Failure(
+                .usage,
+                "These variables are new or have changed since the node started: \(changed.joined(separator: ", ")). "
+                    + "A reload does not apply them. Restart the node."
+            )
+        }
+        // The node's options can have relative paths.
+        _ = FileManager.default.changeCurrentDirectoryPath("/proc/\(process)/cwd")
+        _ = try ConfigurationFile(path, beside: try node.regions.settings(declaring: node.deployment))
     }
 }
 #endif

@@ -10,21 +10,22 @@ import TextFormats
 final class ConfigurationFile: Sendable {
     /// The receivers from the command line, merged with those from the last valid version of the file.
     let receivers: Receivers
+    /// The environment variables that the file used when it was first read.
+    let variables: Set<String>
     private let reader: ConfigurationReader?
-    private let state: Lock<(deployment: DeploymentChange?, problem: String?, isReloadRequested: Bool)>
+    private let state: Lock<(deployment: Declaration?, problem: String?, isReloadRequested: Bool)>
 
     /// Reads the file at `path`, if one is given, and merges its settings with those `given` on the command line.
     init(_ path: String?, beside given: Settings) throws(Failure) {
         var reader = path.map { ConfigurationReader(path: $0, given: given) }
         var settings = given
         if let text = try reader?.text().get(), let merged = try reader?.settings(in: text) { settings = merged }
-        (self.reader, receivers, state) = (
-            reader, Receivers(settings.receivers), Lock((settings.deployment, nil, false))
-        )
+        (self.reader, receivers, variables) = (reader, Receivers(settings.receivers), settings.variables)
+        state = Lock((settings.deployment, nil, false))
     }
 
     /// The deployment to create if there is none.
-    var deployment: DeploymentChange? { state.withLock { $0.deployment } }
+    var deployment: Declaration? { state.withLock { $0.deployment } }
 
     /// The error of the last reload; nil if the file is valid and applied.
     var problem: String? { state.withLock { $0.problem } }
@@ -53,7 +54,8 @@ final class ConfigurationFile: Sendable {
     private func apply(_ result: Result<Settings, Failure>, _ isRequested: Bool, _ logger: Logger) {
         switch result {
         case .success(let new):
-            let isNews = isRequested || new.receivers != receivers.current || problem != nil
+            let isNews =
+                isRequested || new.receivers != receivers.current || new.deployment != deployment || problem != nil
             receivers.current = new.receivers
             state.withLock { ($0.deployment, $0.problem) = (new.deployment, nil) }
             guard isNews else { return }

@@ -44,11 +44,12 @@ struct RegionOptions: ParsableArguments {
 
     /// The settings of these options, with the deployment of the comma-separated `regions` if they are given.
     func settings(declaring regions: String?) throws -> Settings {
-        var settings = Settings(receivers: try receivers())
+        var settings = Settings()
+        settings.receivers = try receivers()
         guard let names = regions?.split(separator: ",").map(\.trimmingWhitespace) else { return settings }
         do throws(Settings.Mistake) {
             let fields: JSONFields = ["local": names.first ?? "", "regions": names]
-            settings.deployment = try Settings.deployment(fields.json)
+            settings.deployment = try Settings.deployment(fields.json, Concealment())
         } catch {
             throw ValidationError("--deployment is invalid: \(printable(error.text))")
         }

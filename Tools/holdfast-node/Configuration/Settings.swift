@@ -1,7 +1,6 @@
 #if Server
 import HTTPTransport
 import Holdfast
-import Platform
 import ServerAPI
 import TextFormats
 
@@ -19,7 +18,9 @@ struct Settings: Sendable {
 
     var receivers: [RegionID: Receiver] = [:]
     /// The deployment to create if there is none.
-    var deployment: DeploymentChange?
+    var deployment: Declaration?
+    /// The environment variables that the file uses.
+    private(set) var variables: Set<String> = []
 
     private static var files: [String: WritableKeyPath<Receiver, String?>] {
         [
@@ -31,7 +32,7 @@ struct Settings: Sendable {
     /// Adds the settings of a file, whose paths are relative to `directory`.
     func adding(_ document: JSON, in directory: String) throws(Mistake) -> Self {
         var all = self
-        let tables = try Self.table(try Self.expanded(document, at: []), at: [], keys: ["regions", "deployment"])
+        let tables = try Self.table(document, at: [], keys: ["regions", "deployment"])
         let regions = try Self.table(tables["regions"] ?? .object([]), at: ["regions"])
         for (name, table) in regions.sorted(by: { $0.key < $1.key }) {
             let path = ["regions", name]
@@ -41,17 +42,51 @@ struct Settings: Sendable {
             guard receivers[region] == nil else {
                 throw Mistake(path, "region '\(name)' is also given with --region; define it in only one place")
             }
-            all.receivers[region] = try Self.receiver(table, at: path, in: directory)
+            try Self.checkQuotes(ofRegion: name, table)
+            let receiver = try all.expanding(table, at: path) { (expanded, concealment) throws(Mistake) in
+                var receiver = try Self.receiver(expanded, at: path, in: directory)
+                receiver.concealment = concealment
+                receiver.concealment.add(receiver.address, writtenAs: table.members?["url"]?.stringValue ?? "")
+                return receiver
+            }
+            all.receivers[region] = receiver
         }
         if let table = tables["deployment"] {
             guard deployment == nil else { throw Mistake(["deployment"], "--deployment is given too; use only one") }
-            all.deployment = try Self.deployment(table)
+            all.deployment = try all.expanding(table, at: ["deployment"], for: Self.deployment)
         }
         return all
     }
 
+    /// Expands the variables of a table and parses it; a mistake shows the file's text, and never the expansion.
+    private mutating func expanding<Value>(
+        _ table: JSON,
+        at path: [String],
+        for parse: (JSON, Concealment) throws(Mistake) -> Value
+    ) throws(Mistake) -> Value {
+        var used = Variables()
+        let expanded = try used.expand(table, at: path)
+        variables.formUnion(used.names)
+        do throws(Mistake) { return try parse(expanded, used.concealment) } catch {
+            throw Mistake(error.path, used.concealment.applied(to: error.text))
+        }
+    }
+
+    /// Throws if the table of a region contains that of another: TOML reads `[regions.eu.west]` as `west` inside `eu`.
+    private static func checkQuotes(ofRegion name: String, _ table: JSON, below keys: [String] = []) throws(Mistake) {
+        guard case .object(let fields) = table else { return }
+        guard keys.isEmpty || table.members?["url"] == nil else {
+            let dotted = ([name] + keys).joined(separator: ".")
+            throw Mistake(["regions", name] + keys, "a name with a dot needs quotes; write [regions.\"\(dotted)\"]")
+        }
+        // A header may have the name "url".
+        for (key, value) in fields where key != "headers" || table.members?["url"] == nil {
+            try checkQuotes(ofRegion: name, value, below: keys + [key])
+        }
+    }
+
     /// Parses `[deployment]`, which has the fields of the first `POST /configure`.
-    static func deployment(_ json: JSON) throws(Mistake) -> DeploymentChange {
+    static func deployment(_ json: JSON, _ concealment: Concealment) throws(Mistake) -> Declaration {
         let path = ["deployment"]
         let keys = DeploymentChange.members.filter { !["force", "add", "remove"].contains($0) }
         let fields = try table(json, at: path, keys: keys)
@@ -65,9 +100,7 @@ struct Settings: Sendable {
                 _ = try DeploymentChange(.object([(name, value)]), changing: sample)
             }
             key = nil
-            let change = try DeploymentChange(json, changing: nil)
-            try change.configuration.validate()
-            return change
+            return try Declaration(json, concealment: concealment)
         } catch let error as FailoverError {
             throw Mistake(path + fields.keys.filter { $0 == error.field }, error.message)
         } catch {
@@ -120,45 +153,6 @@ struct Settings: Sendable {
         let valid = keys.map { "'\($0)'" }.joined(separator: ", ")
         let advice = path.isEmpty ? "the tables are [regions.NAME] and [deployment]" : "the valid keys are \(valid)"
         throw Mistake(path + [unknown], "the key '\(unknown)' is unknown; \(advice)")
-    }
-
-    // MARK: Environment variables
-
-    /// Replaces each `${NAME}` in a string value with that environment variable, and each `$${` with `${`.
-    ///
-    /// This follows the parsing, so a variable's content cannot change the structure of the document.
-    private static func expanded(_ json: JSON, at path: [String]) throws(Mistake) -> JSON {
-        switch json {
-        case .object(let fields):
-            return .object(
-                try fields.map { (field) throws(Mistake) in (field.0, try expanded(field.1, at: path + [field.0])) }
-            )
-        case .array(let values):
-            return .array(try values.map { (value) throws(Mistake) in try expanded(value, at: path) })
-        case .string(let text) where text.utf8.contains(UInt8(ascii: "$")):
-            var (result, rest) = ("", text[...])
-            while let match = rest.firstMatch(of: #/\$\$\{|\$\{([A-Za-z_][A-Za-z0-9_]*)(:[^}]*)?\}/#) {
-                guard match.output.2 == nil else {
-                    throw Mistake(path, "write a variable as ${NAME}, without a prefix or a default")
-                }
-                result += rest[..<match.range.lowerBound]
-                if let name = match.output.1 { result += try variable(String(name), at: path) } else { result += "${" }
-                rest = rest[match.range.upperBound...]
-            }
-            return .string(result + rest)
-        default: return json
-        }
-    }
-
-    private static func variable(_ name: String, at path: [String]) throws(Mistake) -> String {
-        // A secret that was made from a file often ends with a line feed.
-        guard let value = System.variable(name)?.trimmingWhitespace, !value.isEmpty else {
-            throw Mistake(
-                path,
-                "the environment variable \(name) is empty or not set; set it, or write $${ for a literal ${"
-            )
-        }
-        return value
     }
 }
 #endif

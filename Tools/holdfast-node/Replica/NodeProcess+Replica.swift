@@ -137,7 +137,9 @@ extension EtcdOptions {
             )
         }
         if let user {
-            let password = ProcessInfo.processInfo.environment["ETCD_PASSWORD"] ?? ""
+            // A secret that was made from a file often ends with a line feed. A space can be part of a password.
+            var password = System.variable("ETCD_PASSWORD") ?? ""
+            while password.last?.isNewline == true { password.removeLast() }
             configuration.credentials = EtcdConfiguration.Credentials(user: user, password: password)
         }
         return configuration

@@ -10,6 +10,8 @@ package struct Receiver: Sendable, Equatable {
     /// A file with more headers, which is read for each request.
     package var headersPath: String?
     package var tls = HTTPClientTLS()
+    /// What messages about this receiver must not show.
+    package var concealment = Concealment()
 
     package init(_ address: HTTPAddress) { self.address = address }
 

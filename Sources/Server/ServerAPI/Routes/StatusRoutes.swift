@@ -115,6 +115,6 @@ extension Route {
         "disk?": ["freeBytes": .count, "totalBytes": .count], "diskDelay": diskDelay,
         "regions": .list(regionStatus), "needsCredentials": .flag, "exposure?": .text, "credentialsProblem?": .text,
         "configurationProblem?": .text, "certificates": .list(["path": .text, "validMs": .integer]),
-        "totalLimitUse?": .number, "refusal?": ["code": .text, "message": .text],
+        "declarationProblem?": .text, "totalLimitUse?": .number, "refusal?": ["code": .text, "message": .text],
     ]
 }

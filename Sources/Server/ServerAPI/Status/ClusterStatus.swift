@@ -140,6 +140,8 @@ package struct ClusterStatus: Decodable {
     var configurationProblem: String?
     // Earlier releases do not send the following fields.
     var mode: String?
+    /// The settings in which the deployment differs from the queried node's declaration; nil if it does not.
+    var declarationProblem: String?
     var needsCredentials: Bool?
     var certificates: [Certificate]?
     /// The disk of the node that was queried.

@@ -48,6 +48,7 @@ extension NodeAPI {
             "needsCredentials": server.needsCredentials, "exposure": server.exposure,
             "credentialsProblem": server.credentialsProblem,
             "configurationProblem": server.configurationProblem, "certificates": certificates, "disk": disk,
+            "declarationProblem": server.declaration?.differences(from: machine?.configuration, view.queues),
             "totalLimitUse": facts.totalLimitUse, "refusal": refusal, "diskDelay": observer.delay.members,
         ]
         return members.json

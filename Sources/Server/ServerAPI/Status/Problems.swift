@@ -107,6 +107,15 @@ extension ClusterStatus {
                 )
             )
         }
+        if let declarationProblem {
+            problems.append(
+                Problem(
+                    .declaration,
+                    text: "The deployment differs from the one that \(member) declares. It has \(declarationProblem).",
+                    advice: "apply the declared settings with POST /configure, or correct the declaration"
+                )
+            )
+        }
         for certificate in certificates ?? [] where certificate.validMs < Self.renewalMilliseconds {
             let when = certificate.validMs > 0 ? "expires in \(duration(certificate.validMs))" : "has expired"
             problems.append(
