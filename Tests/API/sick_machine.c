@@ -51,6 +51,14 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return result;
 }
 
+// TLS libraries check the validity of certificates against this clock.
+time_t time(time_t *result) {
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    if (result) *result = now.tv_sec;
+    return now.tv_sec;
+}
+
 int fsync(int file) {
     wait_for_sync();
     return syscall(SYS_fsync, file);

@@ -1,6 +1,7 @@
 #if Server
 import ArgumentParser
 import Foundation
+import HTTPTransport
 import Holdfast
 import Logging
 import NIOPosix
@@ -110,7 +111,13 @@ struct Run: AsyncParsableCommand {
             )
         }
         try checkDirectory()
-        let endpoint = try APIEndpoint(listen, advertise: advertise, credentials, clients)
+        let endpoint = try APIEndpoint(
+            listen,
+            advertise: advertise,
+            isReplica: replica.etcd != nil,
+            credentials,
+            clients
+        )
         if let exposure = endpoint.exposure {
             logger.warning(
                 """
@@ -131,7 +138,7 @@ struct Run: AsyncParsableCommand {
             configuration: file,
             deliveries: Deliveries(file.receivers, logger),
             readmits: !noReadmit,
-            certificates: [credentials.certificate, replica.certificate].compactMap(\.self),
+            etcdTLS: HTTPClientTLS(authorityPath: replica.authority, certificatePath: replica.certificate),
             logger: logger,
             loops: MultiThreadedEventLoopGroup(numberOfThreads: clients.threadCount)
         )

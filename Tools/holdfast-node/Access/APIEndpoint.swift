@@ -82,13 +82,15 @@ struct APIEndpoint: Sendable {
     /// Parses the listen address, and loads the certificates and tokens.
     ///
     /// `advertise` is the URL or `HOST:PORT` at which other machines reach the node; nil means the listen address.
-    init(_ listen: String, advertise: String?, _ options: CredentialOptions, _ clients: ClientOptions) throws {
+    init(_ listen: String, advertise: String?, isReplica: Bool, _ options: CredentialOptions, _ clients: ClientOptions)
+        throws
+    {
         address = try ListenAddress(listen)
         let isEncrypted = options.certificate != nil
         base = try Self.base(advertise ?? "\(address)", isEncrypted ? "https" : "http")
         do {
             let host = URL(string: base).map(ListenAddress.host(of:)) ?? address.host
-            credentials = try Credentials(options, clients: clients.authority, servingAs: host)
+            credentials = try Credentials(options, clients: clients.authority, servingAs: host, hasPeers: isReplica)
         } catch {
             throw ValidationError("\(error)")
         }

@@ -65,18 +65,22 @@ final class Credentials: Sendable {
     private let paths: [String: String]
     private let tokensPath: String?
     private let host: String?
+    /// Whether other replicas connect to this process.
+    private let hasPeers: Bool
     private let content: Lock<Content>
 
     /// Reads the certificate, key and token files, and throws if one of them is unusable.
     ///
     /// `clients`: The PEM file of the authority that signs the clients' certificates.
-    /// `host`: The host at which other replicas reach this one; nil for a process that is only a client.
-    init(_ options: CredentialOptions, clients: String? = nil, servingAs host: String? = nil) throws(Fault) {
+    /// `host`: The host at which others reach this node; nil for a process that is only a client.
+    init(_ options: CredentialOptions, clients: String? = nil, servingAs host: String? = nil, hasPeers: Bool = false)
+        throws(Fault)
+    {
         let all = [
             "--http-authority": options.authority, "--http-certificate": options.certificate,
             "--http-key": options.key, "--http-clients": clients,
         ]
-        (paths, tokensPath, self.host) = (all.compactMapValues(\.self), options.tokens, host)
+        (paths, tokensPath, self.host, self.hasPeers) = (all.compactMapValues(\.self), options.tokens, host, hasPeers)
         var content = Content(files: TLSFiles(reading: paths))
         (content.tokens, content.tokensProblem) = Self.readTokens(tokensPath)
         if let problem = content.tokensProblem { throw Fault(problem) }
@@ -89,13 +93,17 @@ final class Credentials: Sendable {
     var server: NIOSSLContext? { content.withLock { $0.server } }
     /// The bearer tokens that are currently accepted, and their roles; nil if clients need no token.
     var tokens: Tokens? { content.withLock { $0.tokens } }
+    /// When the certificates in use expire, which are not those in the files if a reload has failed.
+    var expiry: CertificateExpiry { content.withLock { $0.files }.expiry }
     /// Whether clients need a certificate.
     var needsCertificates: Bool { paths["--http-clients"] != nil }
 
     /// The current problems with the certificate and token files, for the log and the node's status; nil if there are
     /// none.
     var problem: String? {
-        let all = content.withLock { [$0.tokensProblem, $0.filesProblem, $0.peerProblem] }.compactMap(\.self)
+        let all = content.withLock { [$0.tokensProblem, $0.filesProblem, hasPeers ? $0.peerProblem : nil] }.compactMap(
+            \.self
+        )
         return all.isEmpty ? nil : all.joined(separator: " ")
     }
 
@@ -115,16 +123,17 @@ final class Credentials: Sendable {
     /// Polls the files and reloads those that have changed, until the task is cancelled.
     ///
     /// Tokens are reloaded independently of certificates, so that an invalid certificate cannot keep a revoked token in
-    /// use.
+    /// use. Certificates that were refused are tried again, because one that is not valid yet becomes so by itself.
     func follow(_ logger: Logger) async throws {
         guard !paths.isEmpty || tokensPath != nil else { return }
         var seen = (files: content.withLock { $0.files }, tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
         while true {
             try await Task.sleep(for: Self.pollInterval)
             let now = (files: TLSFiles(reading: paths), tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
+            let before = problem
             reloadTokens()
-            guard now != seen else { continue }
-            if now.files != seen.files { reload(now.files) }
+            if content.withLock({ $0.files != now.files || $0.filesProblem != nil }) { reload(now.files) }
+            guard now != seen || problem != before else { continue }
             seen = now
             if problem == nil { logger.notice("Reloaded the certificates and tokens of the HTTP API") }
             logProblem(logger)

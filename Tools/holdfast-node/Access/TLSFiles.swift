@@ -18,6 +18,19 @@ struct TLSFiles: Sendable, Equatable {
         contents = paths.mapValues { path in Result { () throws(TextFile.Fault) in try TextFile(reading: path) } }
     }
 
+    var expiry: CertificateExpiry {
+        var expiry = CertificateExpiry()
+        for (option, path) in paths {
+            let file = try? contents[option]?.get()
+            switch option {
+            case "--http-certificate": expiry.add(chain: file, at: path)
+            case "--http-authority", "--http-clients": expiry.add(authorities: file, at: path)
+            default: break
+            }
+        }
+        return expiry
+    }
+
     /// Builds the client-side TLS context with which this process sends requests to a replica.
     func client(verifying verification: CertificateVerification = .fullVerification) throws(Fault) -> NIOSSLContext {
         var configuration = TLSConfiguration.makeClientConfiguration()
@@ -52,7 +65,7 @@ struct TLSFiles: Sendable, Equatable {
         if let error = Self.handshake(try client(verifying: .none), open, host) {
             throw Fault(
                 """
-                Replicas cannot use \(name). Its key must be RSA, or ECDSA with P-256 or P-384; Ed25519 and P-521 \
+                The node cannot use \(name). Its key must be RSA, or ECDSA with P-256 or P-384; Ed25519 and P-521 \
                 are not supported. The handshake failed with: \(error)
                 """
             )

@@ -49,7 +49,7 @@ extension NodeAPI {
         exposition.add(
             "holdfast_certificate_expiry_timestamp_seconds",
             .gauge,
-            help: "When a certificate of this node expires, in seconds since 1970.",
+            help: "When a certificate that this node presents or trusts expires, in seconds since 1970.",
             server.certificates.sorted { $0.key < $1.key }.map {
                 ([("path", $0.key)], .whole(UInt64(clamping: $0.value)))
             }

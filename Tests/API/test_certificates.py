@@ -1,0 +1,87 @@
+"""The certificates of the guides, their expiry, and their renewal."""
+
+import contextlib
+import http.client
+import json
+import re
+import ssl
+import subprocess
+from typing import Any
+
+from harness import PROGRAMS, ROOT, ProgramTest, Sickness, free_port, until
+
+LEAF = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost"
+
+
+class CertificateTest(ProgramTest):
+    def shell(self, script: str) -> None:
+        subprocess.run(["bash", "-ec", script], cwd=self.directory, capture_output=True, check=True)
+
+    def issue(self, name: str, days: int, more: str = "-addext keyUsage=keyCertSign", wrapper: str = "") -> None:
+        self.shell(
+            f"{wrapper} openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN={name} "
+            f"-days {days} -keyout {name}.key -out {name}.pem {more}"
+        )
+
+    def serve(self, authority: str, certificate: str, key: str, *more: str, wrapper: list[str] | None = None) -> None:
+        self.port, self.authority = free_port(), self.directory / authority
+        words = f"data-{self.port} --listen 127.0.0.1:{self.port} --deployment us,eu --http-authority {authority}"
+        words += f" --http-certificate {certificate} --http-key {key}"
+        command = [*(wrapper or []), PROGRAMS / "holdfast-node", *words.split(), *more]
+        node = self.enterContext(subprocess.Popen(command, cwd=self.directory, stderr=subprocess.DEVNULL))
+        self.addCleanup(node.kill)
+
+        def is_ready() -> bool:
+            assert node.poll() is None
+            with contextlib.suppress(ConnectionRefusedError):
+                return bool(self.get("/ready")["ready"])
+            return False
+
+        until(is_ready)
+
+    def get(self, path: str) -> Any:
+        context = ssl.create_default_context(cafile=self.authority)
+        # This is the default since Python 3.13.
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        with contextlib.closing(http.client.HTTPSConnection("localhost", self.port, context=context)) as client:
+            client.request("GET", path)
+            return json.load(client.getresponse())
+
+    def days_left(self) -> dict[str, int]:
+        return {row["path"]: round(row["validMs"] / 86_400_000) for row in self.get("/status")["certificates"]}
+
+    def kinds(self) -> list[str]:
+        return [row["kind"] for row in self.get("/overview")["problems"]]
+
+    def test_a_strict_client_accepts_those_of_the_guides_and_a_single_node_has_no_problem(self) -> None:
+        for page, *files in (["Containers", "ca.crt", "tls.crt", "tls.key"], ["RunOnEtcd", "ca.pem", "r.pem", "r.key"]):
+            with self.subTest(page):
+                guide = (ROOT / f"Documentation/{page}.md").read_text()
+                self.shell(*re.findall(r"^umask 077.*?(?=^for role)", guide, re.DOTALL | re.MULTILINE))
+                self.serve(*files)
+                self.assertEqual((self.days_left(), self.kinds()), ({files[0]: 3650, files[1]: 365}, []))
+
+    def test_every_authority_is_reported_before_it_expires(self) -> None:
+        for name, days in ("ca", 2), ("region", 3), ("other", 300):
+            self.issue(name, days)
+        self.issue("node", 365, LEAF)
+        self.shell("cat other.pem region.pem >bundle.pem")
+        region = ["--region", f"eu={self.receiver().url}", "--region-authority", "eu=bundle.pem"]
+        self.serve("ca.pem", "node.pem", "node.key", *region)
+        self.assertEqual(self.days_left(), {"ca.pem": 2, "bundle.pem": 3, "node.pem": 365})
+        self.assertEqual(self.kinds(), ["certificate"] * 2)
+
+    def test_a_certificate_that_is_not_valid_yet_is_used_once_it_is(self) -> None:
+        clock = Sickness(self.directory, "node")
+        clock.set(clock_offset_seconds=-3600)
+        in_the_past = " ".join(clock.wrapper)
+        self.issue("ca", 400, wrapper=in_the_past)
+        self.issue("node", 5, LEAF, in_the_past)
+        self.serve("ca.pem", "node.pem", "node.key", wrapper=clock.wrapper)
+        self.issue("next", 365, LEAF)
+        self.shell("mv next.key node.key; mv next.pem node.pem")
+        until(lambda: "does not accept" in self.get("/status").get("credentialsProblem", ""))
+        self.assertEqual(self.days_left()["node.pem"], 5)
+        clock.set()
+        until(lambda: self.days_left()["node.pem"] == 365)
+        self.assertEqual(self.kinds(), [])
