@@ -1,6 +1,7 @@
 """The node's handling of connections: limits, timeouts, codings and less common HTTP."""
 
 import contextlib
+import email.utils
 import gzip
 import json
 import os
@@ -11,10 +12,12 @@ import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import DEPLOYMENT, SEED, Node, ProgramTest, until, writes
+from harness import DEPLOYMENT, SEED, Node, ProgramTest, Sickness, until, writes
 from raw_http import APPEND, RawConnection, request
 
 WRITE = b'{"key":"k","value":"v"}\n'
+HEAD = f"{APPEND} HTTP/1.1\r\nHost: 127.0.0.1\r\n"
+UPGRADE = ("Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAEAAEAA")
 ZSTD = "Content-Encoding: zstd"
 
 
@@ -39,7 +42,7 @@ class HTTPTest(ProgramTest):
 
     def test_a_request_that_has_timed_out_is_never_executed(self) -> None:
         self.start("--http-stall", 1)
-        chunked = f"{APPEND} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{len(WRITE):x}\r\n".encode() + WRITE
+        chunked = f"{HEAD}Transfer-Encoding: chunked\r\n\r\n{len(WRITE):x}\r\n".encode() + WRITE
         messages = [request(APPEND, WRITE * 2), chunked + b"\r\n0\r\n\r\n"]
         cuts = [(self.connect(), message, cut) for message in messages for cut in (9, 40, -len(WRITE), -5, -1)]
         for connection, message, cut in cuts:
@@ -51,18 +54,23 @@ class HTTPTest(ProgramTest):
         self.assertEqual(self.final_count(), 0)
 
     def test_nothing_is_executed_after_the_last_response(self) -> None:
-        self.start()
+        self.start("--http-bodies", 100_000)
         firsts = [
             (200, request("GET /state", b"", "Connection: close")),
             (200, request("GET /state", b"", "Connection: TE, Close")),
             (200, b"GET /state HTTP/1.0\r\n\r\n"),
-            (200, request("GET /state", b"", "Connection: Upgrade", "Upgrade: h2c")),
+            (200, b"GET /state HTTP/1.0\r\nConnection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
+            (200, request("GET /state", b"", "Upgrade: h2c")),
+            (200, request("GET /state", b"", "Connection: a b, Upgrade", "Upgrade: h2c")),
+            (400, b"GET /state HTTP/1.1\r\n\r\n"),
+            (400, request(APPEND, WRITE, "Host: localhost")),
             (403, request(APPEND, WRITE, "Origin: http://page.example")),
             (400, request(APPEND, WRITE, "Transfer-Encoding: chunked")),
             (400, b"not HTTP\r\n\r\n"),
             (415, request(APPEND, gzip.compress(WRITE), "Content-Encoding: gzip")),
-            (501, f"{APPEND} HTTP/1.1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n".encode()),
-            (413, f"{APPEND} HTTP/1.1\r\nContent-Length: {2**63}\r\n\r\n".encode()),
+            (501, f"{HEAD}Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n".encode()),
+            (413, f"{HEAD}Content-Length: {2**63}\r\n\r\n".encode()),
+            (503, f"{HEAD}Content-Length: 100001\r\n\r\n".encode()),
             (431, request(APPEND, WRITE, "Cookie: " + "x" * (80 << 10))),
             (431, request(APPEND, WRITE, *["A: b"] * 999)),
         ]
@@ -84,8 +92,34 @@ class HTTPTest(ProgramTest):
         self.assertGreater(int(connection.head().headers["Content-Length"]), 0)
         self.assertEqual(connection.reply().headers["Connection"], "keep-alive")
         self.assertEqual(connection.ask("POST /backup").status, 200)
-        self.assertEqual(connection.ask(APPEND, WRITE, "Connection: Upgrade", "Upgrade: h2c").status, 200)
-        self.assertEqual(self.node.queue("eu")["accepted"], 1)
+        connection.send(request("GET /state", b"", *UPGRADE) + request(APPEND, WRITE, *UPGRADE) * 2)
+        self.assertEqual([connection.reply().status for _ in range(3)], [200] * 3)
+        self.assertEqual(self.node.queue("eu")["accepted"], 2)
+
+    def test_an_empty_line_begins_no_request_and_responses_have_a_date(self) -> None:
+        self.start("--http-stall", 1)
+        connection, clock = self.connect(), self.connect()
+        date = connection.ask("GET /live").headers["Date"]
+        self.assertEqual(email.utils.format_datetime(email.utils.parsedate_to_datetime(date), usegmt=True), date)
+        connection.send(b"\r\n")
+        clock.send(b"GET /")
+        later = clock.reply()
+        self.assertEqual((later.status, later.headers["Date"] != date), (408, True))
+        self.assertEqual(connection.ask("GET /live").status, 200)
+
+    def test_a_wait_ends_when_its_client_hangs_up(self) -> None:
+        self.node = self.replica("--deployment", "us,eu")
+        until(lambda: self.node.ask("GET", "/ready").status == 200)
+        poll = b'lead {"after":9,"waitMs":600000}'
+        waits = [("GET /lead?after=9", b""), ("POST /control", poll), ("POST /link", poll)]
+        for line, body in [*waits, ("GET /state?consistency=99999", b""), ("GET /digest?index=99999", b"")]:
+            with self.subTest(line):
+                connection = self.connect()
+                connection.socket.settimeout(30)
+                connection.send(request(line, body))
+                connection.socket.shutdown(socket.SHUT_WR)
+                self.assertEqual(connection.reply().status, 503 if "99999" in line else 200)
+                self.assertEqual(connection.rest(), b"")
 
     def test_pipelined_requests_are_answered_in_order_on_every_thread(self) -> None:
         node = self.start("--http-threads", 3)
@@ -95,7 +129,7 @@ class HTTPTest(ProgramTest):
             # Special characters at every offset of the words in which strings are scanned.
             keys = ["".join(dice.choices('abcdefghijk"\\\n\x7fé', k=length)) for length in range(1, 41)]
             bodies = [json.dumps({"key": key, "value": ""}, ensure_ascii=False).encode() for key in keys]
-            rest = b"".join(request(APPEND, body) for body in bodies)
+            rest = b"".join(request(APPEND, body, *dice.choice([(), UPGRADE])) for body in bodies)
             while rest:
                 rest = rest[connection.socket.send(rest[: dice.randrange(1, 400)]) :]
             connection.socket.shutdown(socket.SHUT_WR)
@@ -159,6 +193,47 @@ class HTTPTest(ProgramTest):
         for rival in rivals:
             rival.close()
         until(lambda: self.node.ask("POST", "/append?region=eu", WRITE.decode().ljust(5000)).status == 200)
+
+    def test_unread_responses_get_half_of_the_limit_and_return_their_memory(self) -> None:
+        node = self.start("--http-bodies", 4_000_000)
+        node.post("/append?region=eu", writes([1], value="x" * 700_000))
+        readers, statuses = [self.connect() for _ in range(3)], []
+        for reader in readers:
+            reader.send(request("GET /batches?region=eu"))
+            statuses.append(reader.head().status)
+        self.assertEqual(statuses, [200, 200, 503])
+        self.assertEqual(node.ask("POST", "/drain?region=eu").status, 503)
+        self.assertEqual(self.connect().ask(APPEND, WRITE.ljust(2_200_000)).status, 503)
+        self.assertEqual(self.connect().ask(APPEND, WRITE.ljust(2_000_000)).status, 200)
+        self.assertEqual(node.queue("eu")["entries"], 2)
+        for reader in readers:
+            reader.close()
+        until(lambda: self.connect().ask(APPEND, WRITE.ljust(4_000_000)).status == 200)
+        for _ in range(3):
+            self.assertEqual(len(node.get("/batches?region=eu").lines), 3)
+        self.assertEqual(len(node.post("/drain?region=eu").json["entries"]), 3)
+
+    def test_the_writes_of_a_request_count_towards_the_limit_while_it_runs(self) -> None:
+        sickness = Sickness(self.directory, "local")
+        node = self.start("--http-bodies", 1_000_000, wrapper=tuple(sickness.wrapper))
+        sickness.set(sync_milliseconds=600_000)
+        rivals = [self.connect(), self.connect()]
+        for rival in rivals:
+            rival.send(request(APPEND, WRITE * 3000))
+        answered, _, _ = select.select([rival.socket for rival in rivals], [], [], 60)
+        sickness.set()
+        self.assertEqual(
+            sorted((rival.socket in answered, rival.reply().status) for rival in rivals), [(0, 200), (1, 503)]
+        )
+        self.assertEqual(self.connect().ask(APPEND, WRITE * 40_000).status, 200)
+        self.assertEqual(node.queue("eu")["accepted"], 43_000)
+
+    def test_an_append_is_refused_at_the_write_that_passes_a_limit(self) -> None:
+        self.start()
+        large = writes(range(1, 6), value="v" * (13 << 20)).encode()
+        for body, limit in (WRITE * 65_537, "callEntriesMax"), (large, "callBytesMax"):
+            reply = self.connect().ask(APPEND, body + b"The node must not get here.")
+            self.assertEqual((reply.status, json.loads(reply.body)["error"]["limit"]), (413, limit))
 
     def test_excess_connections_are_refused_until_one_closes(self) -> None:
         node = self.start("--http-connections", 4)

@@ -74,18 +74,7 @@ package final class Shutdown: Sendable {
     package func interrupting<Value: Sendable>(_ body: @escaping @Sendable () async throws -> Value) async throws
         -> Value
     {
-        try await withThrowingTaskGroup(of: Value?.self) { group in
-            group.addTask { try await body() }
-            group.addTask {
-                await self.wait { $0.phase >= .draining }
-                return nil
-            }
-            while let result = try await group.next() {
-                group.cancelAll()
-                if let result { return result }
-            }
-            preconditionFailure("the body has neither returned nor thrown")
-        }
+        try await cancelling(body) { await self.wait { $0.phase >= .draining } }
     }
 
     private func change(_ body: (inout State) -> Void) {

@@ -105,4 +105,14 @@ extension StoreLimits {
             limit: "callEntriesMax"
         )
     }
+
+    /// Throws `tooLarge` if an append has more than `callBytesMax` bytes; `isAll` is as for the number of writes.
+    package static func checkCall(bytes: Int, isAll: Bool = true) throws(HoldfastError) {
+        guard bytes > callBytesMax else { return }
+        throw .tooLarge(
+            "A call holds at most \(callBytesMax) bytes; this one has \(bytes)\(isAll ? "" : " or more"). Split it.",
+            index: nil,
+            limit: "callBytesMax"
+        )
+    }
 }

@@ -17,7 +17,7 @@ struct ClientOptions: ParsableArguments {
     var connections = APILimits().connections
     @Option(
         name: .customLong("http-bodies"),
-        help: "The maximum total size of the request bodies that are held in memory."
+        help: "The maximum total size of the requests and responses in memory; responses get at most half of it."
     )
     var bodyBytes = ByteCount(UInt64(APILimits().bodyBytes))
     @Option(

@@ -1,14 +1,12 @@
 #if Server
 import NIOCore
-import Platform
 import ServerAPI
-import Zstd
 
 /// The limits of the HTTP server.
 struct APILimits: Sendable {
     /// The maximum number of open connections.
     var connections = 768
-    /// The maximum total size of the request bodies in memory.
+    /// The maximum total size of the bodies of requests and responses in memory.
     var bodyBytes = 256 << 20
     /// A request is rejected if none of its bytes arrive for this long.
     var stallSeconds = 30
@@ -25,6 +23,8 @@ struct APILimits: Sendable {
         431,
         "tooLarge"
     )
+
+    static let ambiguousHost = BadRequest("A request needs exactly one 'Host' header. Nothing was changed.")
 
     static let stopping = BadRequest(
         "The node has shut down before the whole request arrived. Nothing was changed. Send it again.",
@@ -60,6 +60,17 @@ struct APILimits: Sendable {
         )
     }
 
+    var manyResponses: BadRequest {
+        BadRequest(
+            """
+            The responses that clients have not read yet fill this node's limit of \(bodyBytes / 2) bytes. Nothing \
+            was changed. Retry later, or raise --http-bodies.
+            """,
+            503,
+            "overloaded"
+        )
+    }
+
     var stalled: BadRequest {
         BadRequest(
             """
@@ -69,52 +80,6 @@ struct APILimits: Sendable {
             408,
             "timeout"
         )
-    }
-}
-
-/// Tracks the total size of the request bodies in memory, and enforces its limit.
-final class BodyMemory: Sendable {
-    private let limits: APILimits
-    private let used = Lock(0)
-
-    init(_ limits: APILimits) { self.limits = limits }
-
-    /// Reserves memory for a chunk of a body; throws ``BadRequest`` if that would exceed the limit.
-    func take(_ count: Int) throws(BadRequest) {
-        let hasRoom = used.withLock { used in
-            guard used + count <= limits.bodyBytes else { return false }
-            used += count
-            return true
-        }
-        guard hasRoom else { throw limits.manyBodies }
-    }
-
-    /// Releases the memory that was reserved for a body.
-    func free(_ count: Int) { used.withLock { $0 -= count } }
-
-    /// Decodes a body from zstd, and runs `handler`; the decoded size counts towards the limits too.
-    func decompressing(_ request: APIRequest, for handler: APIServer.Handler) async -> APIResponse {
-        var request = request
-        do throws(BadRequest) {
-            request.body = try decompress(request.body)
-            try take(request.body.count)
-        } catch {
-            return error.response
-        }
-        defer { free(request.body.count) }
-        return await handler(request)
-    }
-
-    private func decompress(_ body: [UInt8]) throws(BadRequest) -> [UInt8] {
-        let room = limits.bodyBytes - used.withLock { $0 }
-        do throws(ContentCoding.Fault) {
-            return try ContentCoding.decode(body, bytesMax: min(room, APIRequest.bodyBytesMax))
-        } catch {
-            switch error {
-            case .tooLarge: throw room < APIRequest.bodyBytesMax ? limits.manyBodies : APILimits.largeBody
-            case .malformed(let reason): throw BadRequest("The body is not valid zstd: \(reason). Nothing was changed.")
-            }
-        }
     }
 }
 #endif

@@ -18,7 +18,8 @@ struct Exchange {
 
     func head(of response: APIResponse) -> HTTPResponseHead {
         var fields: [(String, String)] = []
-        fields.reserveCapacity(response.headers.count + 3)
+        fields.reserveCapacity(response.headers.count + 4)
+        fields.append(("Date", HTTPDate.now))
         if let type = response.contentType { fields.append(("Content-Type", type)) }
         for (name, value) in response.headers { fields.append((name, value)) }
         switch response.body {
@@ -33,9 +34,11 @@ struct Exchange {
 
 extension Exchange {
     init(_ request: APIRequest, _ head: HTTPRequestHead, _ fields: RequestFields) {
-        // The server declines a change of protocol, but NIO's decoder parses nothing after a request for one.
-        let isLast = !head.isKeepAlive || fields.offersUpgrade || head.method == .CONNECT
-        self.init(label: .init(request), version: head.version, omitsBody: head.method == .HEAD, isLast: isLast)
+        self.init(label: .init(request), version: head.version, omitsBody: head.method == .HEAD)
+        // In these cases, it is uncertain where the next request begins. For HTTP/1.0, see RFC 9112, section 6.1.
+        isLast =
+            !head.isKeepAlive || head.method == .CONNECT || fields.upgrade != nil && !fields.offersRegularUpgrade
+            || head.version == .http1_0 && fields.transferEncoding != nil
     }
 }
 

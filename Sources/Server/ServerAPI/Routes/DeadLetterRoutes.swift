@@ -1,4 +1,5 @@
 internal import Holdfast
+private import Platform
 internal import RaftApply
 internal import TextFormats
 
@@ -19,7 +20,11 @@ extension Route {
             ]
                 + selection + [.consistency, .format],
             returns: .list(.entry + ["cause": .text, "attempts": .count, "parkedAtMs": .integer, "reason": .text])
-        ) { api, request in try .list(await DeadLetterRequest(api, request).list(), for: request.query) },
+        ) { api, request in
+            let (letters, query) = (try DeadLetterRequest(api, request), request.query)
+            let store = try await api.backend.store(try query.consistency())
+            return try await api.bulkReads.with { try .list(await letters.list(from: store), for: query) }
+        },
         .post(
             "/dlq/retry",
             .operate,
@@ -71,10 +76,10 @@ private struct DeadLetterRequest {
         isNamed = isAll || selection != .all
     }
 
-    func list() async throws -> [JSON] {
+    func list(from store: ReplayStore) async throws -> [JSON] {
         let (most, form, start) = (try query.number("max") ?? 256, try query.valueForm(), try query.number("from") ?? 0)
         var (lines, bytes): ([JSON], Int) = ([], 0)
-        try await api.backend.store(try query.consistency()).eachDeadLetter(region, from: start) { letter in
+        try await store.eachDeadLetter(region, from: start) { letter in
             guard UInt64(lines.count) < most, bytes < APIResponse.listBytes else { return false }
             guard selection.matches(letter.position, letter.write) else { return true }
             bytes += form.carriesBytes ? letter.write.rawBytes : letter.write.key.count

@@ -70,7 +70,7 @@ extension Route {
                     ]
                 ]
             )
-        ) { api, request in .json(try await api.lead(request.query)) },
+        ) { api, request in .json(try await api.lead(request)) },
         .post(
             "/lead",
             .write,
@@ -161,11 +161,12 @@ extension NodeAPI {
         }
     }
 
-    fileprivate func lead(_ query: Query) async throws -> JSON {
+    fileprivate func lead(_ request: APIRequest) async throws -> JSON {
+        let query = request.query
         try await backend.wait(for: try query.consistency())
         let target = try backend.requireTarget()
         let epoch = try query.number("after")
-        _ = try await shutdown.interrupting { try await target.lead(after: epoch, within: 50_000) }
+        _ = try await longPoll(request) { try await target.lead(after: epoch, within: 50_000) }
         guard let machine = target.machine else { throw HoldfastError.awaitsConfigure }
         guard let closing = machine.leases.closing else { return Lead(machine).members.json }
         let more: JSONFields = [

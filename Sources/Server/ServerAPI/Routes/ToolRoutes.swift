@@ -10,7 +10,7 @@ extension Route {
         .post("/link", .write, "Executes a message of an HTTPLink.", [], body: message, returns: message) {
             api,
             request in
-            let response = await api.backend.target?.answer(linked: request.body)
+            let response = try await api.execute(request) { await api.backend.target?.answer(linked: request.body) }
             return APIResponse(type: "text/plain", response ?? ControlMessage(.awaitsConfigure).linked)
         },
         .post(
@@ -35,9 +35,11 @@ extension Route {
         ) { api, request in
             let wanted = try RowExcerpt.Request(JSONFields(json: try JSON(parsing: request.body)) ?? [:])
             let store = try await api.backend.store()
-            var excerpt = try await store.read { (view) throws(HoldfastError) in try view.excerpt(wanted) }
-            excerpt.fileBytes = try File.openAnnounced(store.path + "/" + DataFile.name).size()
-            return .json(.object(excerpt.members.all + [("openedBy", try DirectoryLock.user(of: store.path).json)]))
+            return try await api.bulkReads.with {
+                var excerpt = try await store.read { (view) throws(HoldfastError) in try view.excerpt(wanted) }
+                excerpt.fileBytes = try File.openAnnounced(store.path + "/" + DataFile.name).size()
+                return .json(.object(excerpt.members.all + [("openedBy", try DirectoryLock.user(of: store.path).json)]))
+            }
         },
         .post(
             "/backup",
@@ -60,10 +62,17 @@ extension Route {
     private static let run: Schema = ["range": .count, "first": .text, "count": .count, "digest": .text]
 }
 
+extension APIRequest {
+    /// The kind of the control protocol's message in the body.
+    fileprivate var messageKind: String {
+        String(decoding: body.prefix(64).prefix { $0 > UInt8(ascii: " ") }, as: UTF8.self)
+    }
+}
+
 extension NodeAPI {
     fileprivate func control(_ request: APIRequest) async throws -> ControlMessage {
         // Check the role first, so that a client cannot make the node decode a message that it may not send.
-        let kind = String(decoding: request.body.prefix(64).prefix { $0 > UInt8(ascii: " ") }, as: UTF8.self)
+        let kind = request.messageKind
         guard let role = ControlOperation.all[kind]?.role else {
             throw BadRequest(
                 "The request '\(kind)' is unknown, or works only on the control socket.",
@@ -72,11 +81,18 @@ extension NodeAPI {
             )
         }
         try request.require(role, for: "The request '\(kind)'")
-        // Only "lead" is a long poll. Any other request must run to its end, even during a shutdown.
-        return kind == "lead" ? try await shutdown.interrupting { await execute(request) } : await execute(request)
+        return try await execute(request) { await sessionResponse(to: request) }
     }
 
-    private func execute(_ request: APIRequest) async -> ControlMessage {
+    /// Runs `body`, which executes the request's message of the control protocol.
+    fileprivate func execute<Value: Sendable>(_ request: APIRequest, _ body: @escaping @Sendable () async -> Value)
+        async throws -> Value
+    {
+        // Only "lead" is a long poll. Any other request must run to its end, even during a shutdown.
+        request.messageKind == "lead" ? try await longPoll(request, body) : await body()
+    }
+
+    private func sessionResponse(to request: APIRequest) async -> ControlMessage {
         do throws(HoldfastError) {
             let target = try backend.requireTarget()
             return try await ControlSession(by: request.caller) { target }.answer(

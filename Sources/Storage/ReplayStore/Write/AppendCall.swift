@@ -287,13 +287,7 @@ struct CheckedWrites: Sendable {
     }
 
     private static func checkTotal(_ rawBytes: Int, _ regions: Int) throws(HoldfastError) {
-        guard rawBytes <= StoreLimits.callBytesMax else {
-            throw .tooLarge(
-                "A call holds at most \(StoreLimits.callBytesMax) bytes; this one has \(rawBytes). Split it.",
-                index: nil,
-                limit: "callBytesMax"
-            )
-        }
+        try StoreLimits.checkCall(bytes: rawBytes)
         guard rawBytes * regions <= StoreLimits.fanOutBytesMax else {
             throw .tooLarge(
                 "A call's size multiplied by its number of regions may be at most \(StoreLimits.fanOutBytesMax) bytes; "

@@ -1,0 +1,110 @@
+#if Server
+import Holdfast
+import Platform
+import ServerAPI
+import TextFormats
+import Zstd
+
+/// Tracks the total size of the bodies of requests and responses in memory, and enforces its limit.
+///
+/// Responses get at most half of the limit, so that clients that do not read cannot keep others from appending.
+final class BodyMemory: Sendable {
+    private struct Usage {
+        var requests = 0
+        /// What the writes of executing requests need in addition to their bytes.
+        var writes = 0
+        var responses = 0
+    }
+
+    /// Smaller responses, and the writes of smaller requests, are not counted; the limit on connections bounds them.
+    private static let (smallResponseBytesMax, smallRequestBytesMax) = (64 << 10, 4 << 10)
+    /// The memory that a decoded write needs until it is committed, apart from its key and its value.
+    private static let bytesPerWrite = 256
+
+    private let limits: APILimits
+    private let used = Lock(Usage())
+    /// Held while a body is decompressed, because its memory can be counted only afterwards.
+    private let decompression = Lock(())
+
+    init(_ limits: APILimits) { self.limits = limits }
+
+    private func room(beside used: Usage) -> Int {
+        max(0, limits.bodyBytes - used.requests - used.writes - min(used.responses, limits.bodyBytes / 2))
+    }
+
+    // MARK: Requests
+
+    /// Reserves memory for a chunk of a body; throws ``BadRequest`` if that would exceed the limit.
+    func take(_ count: Int) throws(BadRequest) {
+        let hasRoom = used.withLock { used in
+            guard count <= room(beside: used) else { return false }
+            used.requests += count
+            return true
+        }
+        guard hasRoom else { throw limits.manyBodies }
+    }
+
+    /// Releases the memory that was reserved for a body.
+    func free(_ count: Int) { used.withLock { $0.requests -= count } }
+
+    /// Runs `handler` if there is room for what the body needs once it is decompressed and decoded.
+    func execute(_ request: APIRequest, isCompressed: Bool, with handler: APIServer.Handler) async -> APIResponse {
+        guard isCompressed || request.body.count > Self.smallRequestBytesMax else { return await handler(request) }
+        var request = request
+        if isCompressed {
+            let plain = decompression.withLock { _ in Result { () throws(BadRequest) in try decompress(request.body) } }
+            do throws(BadRequest) { request.body = try plain.get() } catch { return error.response }
+        }
+        defer { if isCompressed { free(request.body.count) } }
+        let bytes = min(InputWrites.countAtMost(in: request.body), StoreLimits.callEntriesMax) * Self.bytesPerWrite
+        let hasRoom = used.withLock { used in
+            // One request always runs, so that every body within the limit can be accepted.
+            guard bytes <= room(beside: used) || used.writes == 0 else { return false }
+            used.writes += bytes
+            return true
+        }
+        guard hasRoom else { return limits.manyBodies.response }
+        defer { used.withLock { $0.writes -= bytes } }
+        return await handler(request)
+    }
+
+    private func decompress(_ body: [UInt8]) throws(BadRequest) -> [UInt8] {
+        let room = used.withLock { self.room(beside: $0) }
+        let plain: [UInt8]
+        do throws(ContentCoding.Fault) {
+            plain = try ContentCoding.decode(body, bytesMax: min(room, APIRequest.bodyBytesMax))
+        } catch {
+            switch error {
+            case .tooLarge: throw room < APIRequest.bodyBytesMax ? limits.manyBodies : APILimits.largeBody
+            case .malformed(let reason): throw BadRequest("The body is not valid zstd: \(reason). Nothing was changed.")
+            }
+        }
+        try take(plain.count)
+        return plain
+    }
+
+    // MARK: Responses
+
+    /// Reserves memory for a response, and returns it with that size; if there is no room, returns a refusal instead.
+    func hold(_ response: APIResponse, to request: APIRequest) -> (response: APIResponse, bytes: Int) {
+        guard case .bytes(let body) = response.body, body.count > Self.smallResponseBytesMax else {
+            return (response, 0)
+        }
+        let isHeld = reserve(responseBytes: body.count, isForced: request.needsResponse)
+        return isHeld ? (response, body.count) : (limits.manyResponses.response, 0)
+    }
+
+    /// Reserves memory for a response if there is room; there always is for one, so that any value can be read.
+    func reserve(responseBytes count: Int, isForced: Bool = false) -> Bool {
+        used.withLock { used in
+            let fits = count <= min(limits.bodyBytes / 2 - used.responses, room(beside: used))
+            guard fits || isForced || used.responses == 0 else { return false }
+            used.responses += count
+            return true
+        }
+    }
+
+    /// Releases the memory of a response.
+    func release(responseBytes count: Int) { used.withLock { $0.responses -= count } }
+}
+#endif
