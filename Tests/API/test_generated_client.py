@@ -19,6 +19,8 @@ class GeneratedClientTest(ProgramTest):
 
     def test_it_appends_a_batch_and_reads_every_list(self) -> None:
         (self.directory / "openapi.json").write_text(self.node.get("/openapi.json").text)
+        operations = [each for path in self.node.get("/openapi.json").json["paths"].values() for each in path.values()]
+        self.assertEqual(len({operation["operationId"] for operation in operations}), len(operations))
         (self.directory / "settings.yml").write_text("post_hooks: []")
         words = (
             "openapi_python_client generate --path openapi.json --config settings.yml --meta none --output-path made"

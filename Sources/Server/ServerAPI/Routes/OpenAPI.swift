@@ -43,9 +43,16 @@ enum OpenAPI {
         // no token.
         let security = route.role.map { [["token": [$0.rawValue]], [:]] as [JSONFields] }
         return [
-            "summary": route.summary, "parameters": parameters, "requestBody": body, "responses": responses(route),
+            "operationId": name(of: route), "summary": route.summary, "parameters": parameters, "requestBody": body,
+            "responses": responses(route),
             "security": security,
         ]
+    }
+
+    /// The name of an operation in generated clients, such as `postDlqRetry`.
+    private static func name(of route: Route) -> String {
+        let words = route.path == "/" ? ["page"] : route.path.split { !$0.isLetter }
+        return route.method.lowercased() + words.map { $0.prefix(1).uppercased() + $0.dropFirst() }.joined()
     }
 
     private static func responses(_ route: Route) -> JSONFields {
