@@ -91,6 +91,15 @@ groups:
           summary: "Prometheus cannot scrape any process of {{ $labels.job }}."
           page: Runbook.md#the-process-does-not-start
 
+      # With service discovery, a pod that has gone is no target, and so has no series that could be 0.
+      - alert: HoldfastGone
+        expr: max by (job) (max_over_time(up{job=~"holdfast.*"}[1d])) unless on (job) up
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus no longer discovers any process of {{ $labels.job }}."
+          page: Runbook.md#the-process-does-not-start
+
   - name: holdfast-nodes
     rules:
       - alert: HoldfastFileInvalid

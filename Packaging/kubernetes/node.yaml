@@ -19,6 +19,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: holdfast
+  labels: {app.kubernetes.io/name: holdfast, app.kubernetes.io/component: clients}
 spec:
   selector: {app.kubernetes.io/name: holdfast}
   ports:
@@ -29,6 +30,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: holdfast-pods
+  labels: {app.kubernetes.io/name: holdfast, app.kubernetes.io/component: pods}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -44,6 +46,8 @@ metadata:
 spec:
   # Appends fail while the only pod moves. With 0, draining its machine waits until you delete the pod yourself.
   maxUnavailable: 1
+  # A pod that is not ready serves no clients, and must not block the draining of its machine.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app.kubernetes.io/name: holdfast}
 ---
@@ -54,6 +58,8 @@ metadata:
 spec:
   # Never raise this: each pod would have a deployment of its own.
   replicas: 1
+  # With the default policy, an update never replaces a pod that is not ready.
+  podManagementPolicy: Parallel
   serviceName: holdfast-pods
   selector:
     matchLabels: {app.kubernetes.io/name: holdfast}
@@ -63,7 +69,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 15
+      # The hook preStop takes 5 s, and the node's shutdown up to 9 s.
+      terminationGracePeriodSeconds: 20
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -110,8 +117,12 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
+          # New connections still arrive while Kubernetes removes the pod from the Service.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
+            requests: {cpu: 250m, memory: 1536Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

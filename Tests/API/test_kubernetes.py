@@ -54,7 +54,7 @@ class Pod:
         variables = {}
         for variable in self.container["env"]:
             (source,) = variable["valueFrom"].values()
-            is_name = source == {"fieldPath": "metadata.name"}
+            is_name = source.get("fieldPath") == "metadata.name"
             variables[variable["name"]] = self.name if is_name else self.sources[source["name"]][source["key"]]
         words = [re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], word) for word in self.container["args"]]
         words = [re.sub("(^|=)/", rf"\1{self.root}/", word.replace("0.0.0.0", self.address)) for word in words]
@@ -89,7 +89,7 @@ class Pod:
             assert response.status in (200, 204), response.read()
 
 
-class KubernetesTest(ProgramTest):
+class ManifestTest(ProgramTest):
     def secrets(self) -> dict[str, dict[str, str]]:
         """The secrets that the commands of the guide create."""
         guide = (ROOT / "Documentation/Containers.md").read_text()
@@ -100,17 +100,24 @@ class KubernetesTest(ProgramTest):
             for name, options in re.findall(r"create secret generic (\S+) (.*)", guide)
         }
 
-    def roll_out(self, manifest: str) -> None:
+    def load(self, manifest: str, url: str) -> tuple[list[Any], dict[str, dict[str, str]]]:
+        """The objects of a manifest that delivers to `url`, and the contents of its ConfigMap and its secrets."""
         if subprocess.run(["unshare", "-rm", "true"], check=False).returncode != 0:
             self.skipTest("The names of the pods need a mount namespace.")
-        objects = {item["kind"]: item for item in yaml.safe_load_all((MANIFESTS / manifest).read_text())}
-        spec, config = objects["StatefulSet"]["spec"], objects["ConfigMap"]["data"]
-        away, back = self.receiver(), self.receiver()
-        away.status = 503
-        config["regions.toml"] = re.sub('https://[^"]+', away.url, config["regions.toml"])
+        objects = list(yaml.safe_load_all((MANIFESTS / manifest).read_text()))
+        config = objects[0]["data"]
+        config["regions.toml"] = re.sub('https://[^"]+', url, config["regions.toml"])
         if "etcd" in config:
             config["etcd"] = self.etcd
-        sources = self.secrets() | {objects["ConfigMap"]["metadata"]["name"]: config}
+        return objects, self.secrets() | {objects[0]["metadata"]["name"]: config}
+
+
+class KubernetesTest(ManifestTest):
+    def roll_out(self, manifest: str) -> None:
+        away, back = self.receiver(), self.receiver()
+        away.status = 503
+        objects, sources = self.load(manifest, away.url)
+        spec, config = objects[-1]["spec"], objects[0]["data"]
         pods = [Pod(self.directory, spec, ordinal, sources) for ordinal in range(spec["replicas"])]
         keys: list[str] = []
 
@@ -119,7 +126,7 @@ class KubernetesTest(ProgramTest):
                 pod.post("/append?region=eu", writes([len(keys) + 1]))
                 keys.append(f"k{len(keys) + 1}")
 
-        # Each pod becomes ready without the later ones, as the policy OrderedReady would require.
+        # Each pod becomes ready without the later ones.
         for pod in pods:
             pod.start()
             self.addCleanup(pod.stop, signal.SIGKILL)
@@ -132,7 +139,7 @@ class KubernetesTest(ProgramTest):
             pod.start()
             until(pod.is_ready)
         # All pods start at once, and the first has lost its volume.
-        if spec.get("podManagementPolicy") == "Parallel":
+        if len(pods) > 1:
             pods[-1].post("/snapshot")
             self.assertEqual([pod.stop() for pod in pods], [0] * len(pods))
             shutil.rmtree(pods[0].root)

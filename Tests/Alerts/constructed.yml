@@ -93,3 +93,16 @@ tests:
       - expr: max by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 18m
         exp_samples: [{"labels": "{alertname=\"HoldfastEtcdNearlyFull\"}", "value": 1}]
+  - name: the only pod is replaced within a minute, and later has no successor, while another deployment runs
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast-pods",instance="10.1.0.7:7002"}', values: '1x2 stale'}
+      - {series: 'up{job="holdfast-pods",instance="10.1.0.8:7002"}', values: '_x4 1x3 stale'}
+      - {series: 'up{job="holdfast-other",instance="10.1.0.9:7002"}', values: '1x60'}
+    promql_expr_test:
+      - expr: max_over_time(ALERTS{alertstate="firing"}[8m])
+        eval_time: 8m
+        exp_samples: []
+      - expr: max by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples: [{"labels": "{alertname=\"HoldfastGone\", job=\"holdfast-pods\"}", "value": 1}]
