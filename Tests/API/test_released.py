@@ -1,10 +1,11 @@
-"""Compares the responses of every route, socket request and subcommand with those of a release.
+"""Compares the responses of every route, socket request and subcommand with those of each release.
 
-The golden files are recorded once, with the programs of that release:
+The files of a release are recorded once, with its programs:
 
-    HOLDFAST_PROGRAMS=DIRECTORY HOLDFAST_RECORD=1 python3 -m unittest test_released
+    HOLDFAST_PROGRAMS=DIRECTORY HOLDFAST_RECORD=COMMIT python3 -m unittest test_released
 
-A response may have more members than the recorded one. CHANGED lists the other intended differences.
+Add new steps at the end of a script: a release is compared as far as it was recorded. A response may have more members
+than the recorded one. CHANGED and SUPERSEDED list the other intended differences.
 """
 
 import contextlib
@@ -15,9 +16,9 @@ import re
 import shlex
 from typing import Any
 
-from harness import DEPLOYMENT, Node, ProgramTest, ask_socket, tool, until, writes
+from harness import DEPLOYMENT, Node, ProgramTest, ask_socket, free_port, node_command, tool, until, writes
 
-GOLDEN = pathlib.Path(__file__).with_name("2511535")
+GOLDEN = pathlib.Path(__file__).with_name("released")
 # Members whose values depend on the time, on random numbers or on the machine; only their type is compared.
 VARYING = re.compile(
     r"(?i).*(AtMs|nowMs|beforeMs|oldestMs|silen(t|ce)Ms|agoMs|SeenMs|createdMs|UpMs|timeMs|index|digest|uuid|bytes.*"
@@ -26,13 +27,17 @@ VARYING = re.compile(
 TOOL_ADVICE = "'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
 # Recorded texts that were changed on purpose, and what replaces each one.
 CHANGED: list[tuple[str, str]] = [
-    ('"holdfast":"0.1.0"', '"holdfast":"1.0.0"'),
+    ('"holdfast":"0.1.0"', '"holdfast":"VERSION"'),
     # Reworded messages.
     ("write its parameters behind the path", "put its parameters in the query string"),
     ("No failover of 'us' is under way as closing 1.", "There is no pending failover of 'us' with closing number 1."),
     ("1. Nothing changed. Begin the failover first, then make", "1. Nothing was changed. Start the failover, make"),
     ("off, and name the closing that it shows.", "off, and then pass the number that the failover reports."),
+    ("may have been sent without an", "may have been sent or moved without an"),
+    ("'holdfast drop'. That was", "'holdfast drop'. The region has it only if it had been sent before that. That was"),
     # New parameters and members.
+    ("'lease', 'append', 'wal-start'", "'lease', 'lead', 'append', 'wal-start'"),
+    ("--to-region ap --format jsonl --yes", "--to-region ap --format jsonl --through 9 --yes"),
     (", epoch, primaryIsOff. Nothing", ", epoch, primaryIsOff, reason. Nothing"),
     ("bytesMax, force.", "bytesMax, force, add, remove."),
     ("'lease' and 'append'.", "'lease', 'lead', 'append', 'wal-start' and 'wal-append'."),
@@ -46,6 +51,19 @@ CHANGED: list[tuple[str, str]] = [
     ),
     ('limit.","limit":"entries","path":"s"', f'limit. {TOOL_ADVICE}","limit":"entries","path":"s"'),
 ]
+# Steps in which 1.0.0 differs from e1bd97b6, whose recording stands. The changelog has an upgrade step for each reason.
+SUPERSEDED = {
+    # The node has the exit codes of the tool.
+    "status --node 127.0.0.1:1",
+    "run file",
+    "restore nothing --to r --etcd 127.0.0.1:1",
+    # A dead letter that an operator has parked has the cause "operator".
+    "GET /dlq?region=eu",
+    "dlq list t",
+    # After a restore with a higher epoch, all regions are marked, and the first to be cleared becomes the primary.
+    "restore tb --to ts --epoch 5 --yes",
+    "region clear-resync ts --region eu",
+}
 
 ROUTES = """
 GET /state | GET /configuration | GET /plan | GET /ready | GET /lead | POST /append?region=eu @1
@@ -79,6 +97,12 @@ POST /configure {"entriesMax":6,"tiers":[["us"],["eu"]]} | POST /append?region=a
 POST /configure {"regions":["us","eu"]} | POST /configure {"regions":["us","eu"],"force":true} | GET /state
 GET /metrics | GET /digest | POST /check-digest | GET /digest?index=1 | POST /raise-version | POST /snapshot
 GET /snapshots/.x
+POST /configure {"add":["ap"],"entriesMax":null} | POST /append?region=eu @40-45 | GET /history | GET /limits
+GET /limits?region=eu | POST /limits?region=eu {"entries":99,"overflow":"dropOldest"} | POST /limits {"entries":999}
+POST /limits?region=eu {"x":1} | GET /batches?region=eu&key=k41 | GET /batches?region=eu&from=12
+POST /remove?region=eu | POST /remove?region=eu&position=11&reason=x | POST /remove?region=eu&position=12&park=true
+GET /dlq?region=eu | POST /pause?region=eu&forMs=1&untilMs=1 | POST /control look | POST /control batch {}
+POST /configure {"leaseMs":1000} | POST /lead?region=eu&process=1 | GET /state
 """
 
 SOCKET = """
@@ -111,6 +135,19 @@ region status s | region plan s | region pause s eu --reason moved | region resu
 region fail s eu | region fail s us --to ap | region readmit s us | region heartbeat s us | region readmit s us
 region switchover s us | region lease s | region follow s --count 1 | history s | check s --level deep | upgrade s
 compact s --in-place | backup s --to b | restore b --to r --yes | recover s --to n | load l | clock accept s
+init t --local us --regions us,eu,ap --suspect-after-ms 3600000 | append t --region eu @1-9 | stats t | doctor nothing
+drop t --region eu --key k1 | drop t --region eu --key k1 --yes | park t --region eu --key k2 --yes | dlq list t
+get t --region eu --position 1 | move t --region eu --to-region ap | move t --region eu --to-region ap --yes
+move t --region eu --to-region mars --yes | lost t | region add t --region sa | region remove t --region ap --yes
+region remove t --region sa --yes | region failover t | replication status t | replication reset t --yes | queues t
+backup t --to tb | restore tb --to tr --epoch 1 --yes | restore tb --to ts --epoch 5 --yes
+region clear-resync ts --region eu | restore nothing --to tn --yes | history t
+"""
+
+NODE = """
+status --node 127.0.0.1:1 | status --node ftp://x | run n --name a/b | run n --listen x | run n --config missing.toml
+run n --etcd 127.0.0.1:1 | run n --region eu | run n --http-key k | run file | run damaged | restore nothing --to r
+restore nothing --to r --etcd 127.0.0.1:1
 """
 
 
@@ -136,6 +173,8 @@ def parsed(text: str) -> list[Any]:
     """The lines of a text as JSON where they are that, without the parts that differ between runs."""
     text = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UUID", text)
     text = re.sub(r"(?<=127\.0\.0\.1:)\d+|(?<=applied )\d+|(?<=holdfast-api-)\w+|\d{8}T\d{6}Z?", "N", text)
+    text = re.sub(r'(?<="holdfast":")[\d.]+|(?<="version":")[\d.]+', "VERSION", text)
+    text = re.sub(r"(?<=recorded at )\S+Z", "TIME", text)
     text = re.sub(r" --if-plan [0-9a-f]{12}", "", text)
     lines = []
     for line in text.splitlines():
@@ -158,18 +197,26 @@ def restricted(actual: Any, recorded: Any) -> Any:
 
 class ReleasedTest(ProgramTest):
     def compare(self, name: str, results: list[dict[str, Any]]) -> None:
-        path = GOLDEN / f"{name}.jsonl"
-        if os.environ.get("HOLDFAST_RECORD"):
-            path.write_text("".join(json.dumps(result, separators=(",", ":")) + "\n" for result in results))
-        text = path.read_text()
-        for old, new in [] if os.environ.get("HOLDFAST_RECORD") else CHANGED:
-            text = text.replace(old, new)
-        for actual, recorded in zip(results, map(json.loads, text.splitlines()), strict=True):
-            # The release labelled JSON lines as application/json.
-            if re.match("GET /(batches|dlq|history)", recorded["request"]) and recorded["status"] == 200:
-                recorded["type"] = "application/jsonl"
-            with self.subTest(recorded["request"]):
-                self.assertEqual(restricted(actual, recorded), recorded)
+        if release := os.environ.get("HOLDFAST_RECORD"):
+            (GOLDEN / release).mkdir(exist_ok=True)
+            lines = [json.dumps(result, separators=(",", ":")) + "\n" for result in results]
+            (GOLDEN / release / f"{name}.jsonl").write_text("".join(lines))
+            return
+        paths = sorted(GOLDEN.glob(f"*/{name}.jsonl"))
+        self.assertTrue(paths)
+        for path in paths:
+            release, text = path.parent.name, path.read_text()
+            for old, new in CHANGED:
+                text = text.replace(old, new)
+            recordings = [json.loads(line) for line in text.splitlines()]
+            for actual, recorded in zip(results[: len(recordings)], recordings, strict=True):
+                if release == "6aef3cf9" and recorded["request"] in SUPERSEDED:
+                    continue
+                # Up to 1.0.0, JSON lines were labelled application/json.
+                if re.match("GET /(batches|dlq|history)", recorded["request"]) and recorded["status"] == 200:
+                    recorded["type"] = "application/jsonl"
+                with self.subTest(recorded["request"], release=release):
+                    self.assertEqual(restricted(actual, recorded), recorded)
 
     def route(self, node: Node, step: str) -> dict[str, Any]:
         request, body = split_input(step)
@@ -210,3 +257,14 @@ class ReleasedTest(ProgramTest):
                 output = {"output": parsed(outcome.stdout), "errors": parsed(outcome.stderr)}
                 results.append({"request": step, "status": outcome.returncode} | output)
         self.compare("subcommands", results)
+
+    def test_exit_codes_of_the_node(self) -> None:
+        results = []
+        with contextlib.chdir(self.directory):
+            pathlib.Path("file").touch()
+            tool("init", "damaged", "--local", "us", "--regions", "us,eu")
+            pathlib.Path("damaged/data.mdb").write_bytes(b"?" * 8192)
+            for step in steps(NODE):
+                listen = ["--listen", f"127.0.0.1:{free_port()}"] * (step in ("run file", "run damaged"))
+                results.append({"request": step, "status": node_command(*step.split(), *listen).returncode})
+        self.compare("node", results)

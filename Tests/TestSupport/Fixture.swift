@@ -87,7 +87,7 @@ package struct Fixture: Sendable, CustomStringConvertible {
         let manager = FileManager.default
         guard !manager.fileExists(atPath: directory.path) else { return }
         try manager.createDirectory(at: directory, withIntermediateDirectories: true)
-        for name in try manager.contentsOfDirectory(atPath: path).sorted() {
+        for name in try manager.contentsOfDirectory(atPath: path).sorted() where name != "control.sock" {
             let bytes = Array(try Data(contentsOf: URL(fileURLWithPath: "\(path)/\(name)")))
             if name.hasSuffix(".mdb") && !name.hasPrefix("lock") || name.hasPrefix("journal.") {
                 guard let frame = FrameCodec().compress(bytes.span, level: 19) else {
