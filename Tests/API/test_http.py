@@ -110,7 +110,7 @@ class HTTPTest(ProgramTest):
     def test_a_wait_ends_when_its_client_hangs_up(self) -> None:
         self.node = self.replica("--deployment", "us,eu")
         until(lambda: self.node.ask("GET", "/ready").status == 200)
-        poll = b'lead {"after":9,"waitMs":600000}'
+        poll = b'lead {"after":9,"waitMs":60000}'
         waits = [("GET /lead?after=9", b""), ("POST /control", poll), ("POST /link", poll)]
         for line, body in [*waits, ("GET /state?consistency=99999", b""), ("GET /digest?index=99999", b"")]:
             with self.subTest(line):
@@ -118,7 +118,7 @@ class HTTPTest(ProgramTest):
                 connection.socket.settimeout(30)
                 connection.send(request(line, body))
                 connection.socket.shutdown(socket.SHUT_WR)
-                self.assertEqual(connection.reply().status, 503 if "99999" in line else 200)
+                self.assertIn(b"cancelled" if "99999" in line else b"actingPrimary", connection.reply().body)
                 self.assertEqual(connection.rest(), b"")
 
     def test_pipelined_requests_are_answered_in_order_on_every_thread(self) -> None:

@@ -37,12 +37,14 @@ class ToolByProxyTest(ProgramTest):
 
     def test_a_login_page_is_no_backup(self) -> None:
         self.proxy.intercept = lambda path, _: (200, HTML, b"<form>") if path == "/backup" else None
-        self.assertIn("login", tool("backup", self.proxy.url, "--to", self.directory / "backup").stderr)
+        outcome = tool("backup", self.proxy.url, "--to", self.directory / "backup")
+        self.assertEqual((outcome.returncode, "login" in outcome.stderr), (77, True), outcome.stderr)
         self.assertEqual(list(self.directory.glob("*backup*")), [])
 
     def test_a_change_is_in_doubt_after_an_error_of_the_proxy(self) -> None:
         self.proxy.intercept = lambda _, body: (500, HTML, b"") if body.startswith(b"pause") else None
-        self.assertIn("outcome is unknown", tool("region", "pause", self.proxy.url, "eu").stderr)
+        outcome = tool("region", "pause", self.proxy.url, "eu")
+        self.assertEqual((outcome.returncode, "outcome is unknown" in outcome.stderr), (74, True), outcome.stderr)
 
     def test_a_body_limit_is_named_with_the_lines_that_are_queued(self) -> None:
         self.proxy.intercept = lambda _, body: (413, HTML, b"") if len(body) > 100_000 else None
@@ -66,9 +68,9 @@ class ToolByProxyTest(ProgramTest):
     def test_an_address_without_a_scheme_is_recognised(self) -> None:
         for address in (f"{host}:{self.node.port}" for host in ["127.0.0.1", "localhost", "[::1]"]):
             for words in [("queues", address), ("doctor", address), ("region", "pause", address, "eu")]:
-                error = tool(*words).stderr
-                self.assertIn(f"http://{address}", error)
-                self.assertNotIn("holdfast init", error)
+                outcome = tool(*words)
+                self.assertEqual((outcome.returncode, f"http://{address}" in outcome.stderr), (66, True), outcome)
+                self.assertNotIn("holdfast init", outcome.stderr)
         self.assertIn("holdfast init", tool("queues", "missing.store").stderr)
 
     def test_a_scan_downloads_each_row_once(self) -> None:

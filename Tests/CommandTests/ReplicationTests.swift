@@ -92,7 +92,8 @@ struct ReplicationTests {
             let refused = try await run("replication stop STORE --yes", d)
             #expect(refused.status == 1 && refused.errorOutput.contains("has not applied"), "\(refused.errorOutput)")
             #expect(try await run("replication check-source STORE us --within 10m", d).status == 0)
-            #expect(try await !run("history STORE", d).output.contains("replayed"))
+            let history = try await run("history STORE", d)
+            #expect(history.status == 0 && !history.output.contains("replayed"), "\(history.errorOutput)")
         }
     }
 
