@@ -90,6 +90,7 @@ struct NodeErrors: Sendable {
             return HoldfastError(code: .notPermitted, message: "\(rejected) A proxy may have set that header.")
         // Some gateways use the same JSON form for their own errors.
         case _ where [401, 403].contains(response.status) || code.first?.isLowercase != true: return nil
+        // Released nodes give an unknown route the same status and code as a wrong parameter, so only the text tells.
         case _ where error.message.hasPrefix("There is no POST"):
             return HoldfastError(
                 code: .unknownCommand,

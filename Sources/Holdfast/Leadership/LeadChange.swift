@@ -82,7 +82,9 @@ package struct LeadChange {
             }
             if target.leases.waitLeft(machine) < 0 {
                 do throws(HoldfastError) { return timed(try await finish(number, of: failed), since: start) } catch {
-                    guard error.attempted == "closing" else { throw error }
+                    // The next iteration handles a failover that another caller has ended meanwhile.
+                    let hasEnded = try target.present().leases.closing?.number != number
+                    guard error.code == .illegalTransition, hasEnded else { throw error }
                 }
                 continue
             }
