@@ -9,6 +9,7 @@ import http.client
 import http.server
 import itertools
 import json
+import os
 import pathlib
 import re
 import subprocess
@@ -20,21 +21,23 @@ import urllib.request
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(HERE.parents[1] / "Examples" / "Orders"))
-from rounds import REGIONS, Regions, free_ports, until
-
 NODE, TOOL = sys.argv[1:]
+os.environ["HOLDFAST_PROGRAMS"] = os.path.dirname(NODE)
+sys.path.insert(0, str(HERE.parent / "API"))
+from harness import etcd_command, free_port, until
+
+REGIONS = ["us", "eu", "ap"]
 REPLICAS = ["r1", "r2", "r3"]
 USED = set(re.findall(r"holdfast_\w+", (HERE.parents[1] / "Packaging" / "alerts.yml").read_text()))
 # Each incident begins after the third sample.
 SECONDS, SAMPLES, QUIET = 15, 30, 3
 
 
-class Cluster(Regions):
+class Cluster:
     """etcd, three replicas, and a receiver for each region, with five writes a second."""
 
     def __init__(self, directory, ports):
-        super().__init__(NODE, directory)
+        self.directory, self.processes = directory, {}
         self.ports, self.away, self.is_running = dict(zip([*REPLICAS, "etcd", "peer"], ports)), set(), True
         cluster, self.primary = self, "us"
 
@@ -49,15 +52,20 @@ class Cluster(Regions):
         threading.Thread(target=self.receiver.serve_forever, daemon=True).start()
         for name in "etcd", *REPLICAS:
             self.start(name)
-        until("the replicas answer", lambda: self.post("/configure", {"local": "us", "regions": REGIONS}))
+        until(lambda: self.post("/configure", {"local": "us", "regions": REGIONS}), pause=0.1)
         threading.Thread(target=self.load, daemon=True).start()
+
+    def start(self, name):
+        self.processes[name] = subprocess.Popen(self.words(name), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+    def kill(self, name):
+        self.processes[name].kill()
+        self.processes[name].wait()
 
     def words(self, name):
         url = lambda other: f"http://127.0.0.1:{self.ports[other]}"
         if name == "etcd":
-            return ["etcd", f"--data-dir={self.directory}/etcd/data", "--initial-cluster=default=" + url("peer"),
-                    *(f"--{option}-client-urls={url('etcd')}" for option in ("listen", "advertise")),
-                    *(f"--{option}-peer-urls={url('peer')}" for option in ("listen", "initial-advertise"))]
+            return etcd_command(f"{self.directory}/etcd", url("etcd"), url("peer"))
         return [NODE, f"{self.directory}/{name}", "--name", name, "--etcd", url("etcd")[7:], "--listen", url(name)[7:],
                 *(f"--region={region}=http://127.0.0.1:{self.receiver.server_port}/{region}" for region in REGIONS)]
 
@@ -99,7 +107,7 @@ def rolling_restart(cluster):
         cluster.processes[name].wait()
         time.sleep(30)
         cluster.start(name)
-        until(f"{name} is ready", lambda: cluster.get(name, "/ready"))
+        until(lambda: cluster.get(name, "/ready"), pause=0.1)
 
 
 def lost_replica(cluster):
@@ -177,7 +185,7 @@ def record(incident, ports):
 
 def main():
     incidents = [rolling_restart, lost_replica, lost_etcd, lost_cluster, lost_primary, lost_secondary, refused_write, forgotten_chores]
-    ports = free_ports(5 * len(incidents))
+    ports = [free_port() for _ in range(5 * len(incidents))]
     with concurrent.futures.ThreadPoolExecutor(len(incidents)) as pool:
         tests = list(pool.map(record, incidents, [ports[start:start + 5] for start in range(0, len(ports), 5)]))
     head = f"# Written by record.py.\nrule_files: [../../Packaging/alerts.yml]\nevaluation_interval: {SECONDS}s\ntests:\n"
