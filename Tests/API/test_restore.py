@@ -183,7 +183,7 @@ class RestoreTest(RestoringTest):
         self.assertEqual((node.get("/lead").json["epoch"], node.queue("ap")["entries"]), (3, 1))
 
     def test_stores_of_earlier_releases_and_with_every_feature_move_into_a_cluster(self) -> None:
-        for name in ["release-5cb0fed-killed", "release-8fc8c58-closed", "leases", "queues", "replicated", "wal"]:
+        for name in ["release-5cb0fed-killed", "release-6aef3cf9-killed", "leases", "queues", "replicated", "wal"]:
             with self.subTest(name):
                 self.unpack(name)
                 reads = [["records", "--values", "base64"], ["dlq", "export"], ["lost"]]
@@ -219,7 +219,9 @@ class RestoreTest(RestoringTest):
             self.assertIn("newest data", node.ask("POST", "/fail?region=us").text)
             self.assertIn("newest data", node.problems())
             self.assertEqual((holders(), self.marked(name)), ([], ["ap", "eu", "us"]))
-            self.succeeds(tool("region", "clear-resync", name, "--region", newest))
+            words = ["region", "clear-resync", name, "--region", newest, "--format", "table"]
+            self.assertIn(f"{newest} is now the acting primary", self.succeeds(tool(*words)))
+            self.assertNotIn("is now", self.succeeds(tool(*words)))
             node.stop()
             node.start()
             self.assertEqual((holders(), set(self.marked(name))), ([newest], {"ap", "eu", "us"} - {newest}))

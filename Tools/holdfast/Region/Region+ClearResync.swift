@@ -19,7 +19,17 @@ extension Region {
         @OptionGroup var target: Target
 
         func run() async throws {
-            try await target.change(.clearResync(target.region))
+            try await target.change { store, more in
+                let wasAwaited = (try? await store.state().machine.leases.awaitsPrimary) ?? false
+                let events = try await store.execute(.clearResync(target.region)).events
+                guard wasAwaited, let machine = try? await store.state().machine, machine.actingPrimary == target.region
+                else { return events }
+                let text =
+                    "\(target.region) is now the acting primary, in epoch \(machine.epoch), because it is the first "
+                    + "region whose flag was cleared after the restore"
+                more = [Field("namedPrimary", true, as: "named the primary", text)]
+                return events
+            }
         }
     }
 }
