@@ -16,11 +16,12 @@ public import ServiceLifecycle
 /// `Documentation/ThreeRegions.md` and `Documentation/WriteAhead.md`.
 ///
 /// ```swift
-/// let replicated = ReplicatedDatabase(region, controller: link, connection: query) { write in
-///     // Your change, on that connection.
+/// let backend = ReplicatedDatabase.Backend(connection: query) { write in
+///     try await edit(write.value)  // Your change, on that connection; it returns a result, or nil.
 /// }
-/// let index = try await replicated.submit(request: id, key: key, value: json)  // In the primary.
-/// try await replicated.wait(for: index)  // In any region, before you read your own write.
+/// let replicated = ReplicatedDatabase(region, controller: link, backend: backend)
+/// let confirmation = try await replicated.execute(request: id, key: key, value: json)  // In the primary.
+/// try await replicated.wait(for: confirmation.index)  // In any region, before you read your own write.
 /// ```
 public final class ReplicatedDatabase: Sendable {
     /// Applies a write on the dedicated connection, inside a transaction that Holdfast has begun.

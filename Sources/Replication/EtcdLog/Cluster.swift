@@ -84,7 +84,7 @@ final class Cluster: Sendable {
     ///     could expire while they wait.
     ///   - body: One attempt, which throws ``CallFailure``.
     /// - Returns: The result of `body`.
-    /// - Throws: ``Unanswered``.
+    /// - Throws: ``RequestFailure``.
     func ask<Reply>(
         for timeout: Duration? = nil,
         isUrgent: Bool = false,
