@@ -81,7 +81,7 @@ spec:
       containers:
         - name: node
           # Replace this with the name under which you have pushed the image.
-          image: localhost/holdfast
+          image: localhost/holdfast:1.1.0
           imagePullPolicy: IfNotPresent
           args:
             - run
