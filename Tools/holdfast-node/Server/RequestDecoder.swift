@@ -26,9 +26,12 @@ final class RequestDecoder: ByteToMessageDecoder {
     func decoderRemoved(context: ChannelHandlerContext) { decoder.decoderRemoved(context: context) }
 
     func decode(context: ChannelHandlerContext, buffer: inout ByteBuffer) throws -> DecodingState {
-        // Empty lines between requests begin nothing (RFC 9112, section 2.2).
-        if buffer.readableBytesView.contains(where: { $0 != 0x0D && $0 != 0x0A }) { isHeadPartial = true }
+        let (input, wasHeadPartial) = (buffer, exchange(&isHeadPartial, with: true))
         let state = try decoder.decode(context: context, buffer: &buffer)
+        // Empty lines between requests begin nothing (RFC 9112, section 2.2).
+        if isHeadPartial, !wasHeadPartial {
+            isHeadPartial = input.readableBytesView.contains { $0 != 0x0D && $0 != 0x0A }
+        }
         guard exchange(&hasDeclinedUpgrade, with: false) else { return state }
         // The decoder has stopped for good, and has left the next request in the buffer.
         decoderRemoved(context: context)
