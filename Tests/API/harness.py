@@ -27,14 +27,21 @@ SEED = int(os.environ.get("HOLDFAST_SEED", "0"))
 # A command behind these words gets namespaces of its own, and all its processes and mounts disappear when it ends.
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
 _port_numbers = itertools.count(os.getpid() * 101)
+_reservations: list[socket.socket] = []
 
 
 def free_port() -> int:
-    """A port below the ephemeral range, where no outgoing connection can take it while its server is down."""
+    """A port below the ephemeral range, where no outgoing connection can take it while its server is down.
+
+    Several modules run at once, so an abstract socket reserves the port's number until this process exits.
+    """
     for number in itertools.islice(_port_numbers, 10_000):
-        with socket.socket() as listener, contextlib.suppress(OSError):
-            listener.bind(("127.0.0.1", 10_000 + number % 10_000))
-            return int(listener.getsockname()[1])
+        port = 10_000 + number % 10_000
+        with socket.socket() as listener, socket.socket(socket.AF_UNIX) as name, contextlib.suppress(OSError):
+            name.bind(f"\0holdfast-test-port-{port}")
+            listener.bind(("127.0.0.1", port))
+            _reservations.append(name.dup())
+            return port
     raise OSError("No loopback port between 10,000 and 20,000 is free.")
 
 
