@@ -24,6 +24,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 DEPLOYMENT = {"local": "us", "regions": ["us", "eu", "ap"], "suspectAfterMs": 3_600_000}
 # Added to the seeds of the random tests, so that CI runs other cases for each commit.
 SEED = int(os.environ.get("HOLDFAST_SEED", "0"))
+# Whether to run all cases instead of the sample that the seed selects.
+THOROUGH = os.environ.get("HOLDFAST_THOROUGH") == "1"
 # A command behind these words gets namespaces of its own, and all its processes and mounts disappear when it ends.
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
 _port_numbers = itertools.count(os.getpid() * 101)

@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 import zstandard
 from faulty_proxy import FaultyProxy
-from harness import PROGRAMS, ROOT, SEED, ProgramTest, free_port, tool, until, writes
+from harness import PROGRAMS, ROOT, SEED, THOROUGH, ProgramTest, free_port, tool, until, writes
 
-ROUNDS = 300 if os.environ.get("HOLDFAST_THOROUGH") == "1" else 20
+ROUNDS = 300 if THOROUGH else 20
 ANNOUNCEMENTS = {"Accept-Encoding": "zstd", "Holdfast-Window": "8"}
 
 

@@ -12,7 +12,7 @@ import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import DEPLOYMENT, SEED, Node, ProgramTest, Sickness, until, writes
+from harness import DEPLOYMENT, SEED, THOROUGH, Node, ProgramTest, Sickness, until, writes
 from raw_http import APPEND, RawConnection, request
 
 WRITE = b'{"key":"k","value":"v"}\n'
@@ -267,7 +267,7 @@ class HTTPTest(ProgramTest):
         self.assertEqual(node.post(removal).json["removed"], 256)
         self.assertIn(len(node.get("/dlq?region=eu&values=base64").lines), [10, 11])
 
-    if os.environ.get("HOLDFAST_THOROUGH") == "1":
+    if THOROUGH:
 
         def test_the_default_timeouts_expire_in_order(self) -> None:
             self.start()

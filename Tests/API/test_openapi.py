@@ -6,7 +6,7 @@ import pathlib
 import subprocess
 import sys
 
-from harness import DEPLOYMENT, SEED, Node, ProgramTest, writes
+from harness import DEPLOYMENT, SEED, THOROUGH, Node, ProgramTest, writes
 
 # Most random names would only be refused as unknown regions. 507 is the right response once a random limit is reached.
 CONFIGURATION = """
@@ -38,8 +38,9 @@ class OpenAPITest(ProgramTest):
         outcome = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, timeout=900, check=False)
         self.assertEqual(outcome.returncode, 0, outcome.stdout + outcome.stderr)
 
-    def test_local_store(self) -> None:
-        self.check(self.local())
-
-    def test_replica(self) -> None:
-        self.check(self.replica())
+    def test_the_responses_match_the_document(self) -> None:
+        """The seed selects a local store or a replica; HOLDFAST_THOROUGH runs both."""
+        setups = [self.local, self.replica]
+        for start in setups if THOROUGH else [setups[SEED % 2]]:
+            with self.subTest(setup=start.__name__):
+                self.check(start())

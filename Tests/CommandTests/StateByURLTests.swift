@@ -41,7 +41,7 @@ import Testing
         }
         let turn = try #require(StoreSetup.all.firstIndex { $0.testDescription == state.testDescription })
         let uses = SubcommandUse.all.filter { $0.command.contains("STORE") }
-        for (number, use) in Rounds.sample(uses, step: 4, offset: turn).enumerated() {
+        for (number, use) in Rounds.sample(uses, step: 8, offset: turn).enumerated() {
             try check(use, state, in: directory.appending("\(number)"), equal: directory.appending("store"))
         }
     }

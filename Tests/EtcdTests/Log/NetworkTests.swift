@@ -101,16 +101,19 @@ struct NetworkTests {
         try await proposeMany(server)
     }
 
+    /// A call can be the last to get a connection, so all calls together must take less than the timeout of one.
     @Test("a server that ends its connections in an orderly way fails no call", arguments: [1, 3, 20])
-    func goAway(calls: Int) async throws { try await proposeMany(.etcd("goaway", "\(calls)")) }
+    func goAway(calls: UInt64) async throws {
+        try await proposeMany(.etcd("goaway", "\(calls)"), perSession: min(2 * calls, 10))
+    }
 
-    private func proposeMany(_ server: LoopbackScript) async throws {
+    private func proposeMany(_ server: LoopbackScript, perSession: UInt64 = 10) async throws {
         let log = try EtcdLog(.of(server, seconds: 30))
         let failures = await withTaskGroup(of: HoldfastError.Code?.self) { group in
             for session in 1...20 as ClosedRange<UInt64> {
                 group.addTask {
                     await code {
-                        for sequence in 1...10 as ClosedRange<UInt64> {
+                        for sequence in 1...perSession {
                             _ = try await log.propose([1], as: ProposalID(session, sequence))
                         }
                     }

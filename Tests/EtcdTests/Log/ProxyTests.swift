@@ -35,13 +35,14 @@ struct ProxyTests {
     }
 
     /// nginx ends each connection in an orderly way after 1,000 calls.
-    @Test("3,000 calls through a proxy succeed", arguments: EtcdProxy.Kind.allCases)
+    @Test("more than 1,000 calls through a proxy succeed", arguments: EtcdProxy.Kind.allCases)
     func manyCalls(kind: EtcdProxy.Kind) async throws {
         let cluster = try await EtcdCluster()
         let proxy = try EtcdProxy(kind, to: cluster)
         let log = try cluster.log(endpoints: [proxy.endpoint])
+        let calls = Rounds.count(40, thorough: 100)
         try await withThrowingTaskGroup(of: Void.self) { group in
-            for _ in 0..<30 { group.addTask { for _ in 0..<100 { _ = try await log.barrier() } } }
+            for _ in 0..<30 { group.addTask { for _ in 0..<calls { _ = try await log.barrier() } } }
             try await group.waitForAll()
         }
         await log.close()

@@ -57,8 +57,8 @@ struct QuotaTests {
         withExtendedLifetime(cluster) {}
     }
 
-    @Test("a replica trims its log in time for five times the quota, and repeats no command afterwards")
-    func fiveTimes() async throws {
+    @Test("a replica trims its log in time for several times the quota, and repeats no command afterwards")
+    func beyondTheQuota() async throws {
         var etcd = EtcdCluster.Options()
         etcd.quotaBytes = Self.quota
         let cluster = try await EtcdCluster(etcd)
@@ -83,7 +83,7 @@ struct QuotaTests {
         let first = try await replica.propose(command, as: id, respondedBelow: 1)
 
         var (proposed, next) = (0, 2 as UInt64)
-        while proposed < 5 * Self.quota {
+        while proposed < Rounds.count(3, thorough: 5) * Self.quota {
             let receipt = try await controller.append(Self.writes(next..<(next + 15), 4 << 10), to: "eu")
             next += 15
             proposed += 15 * 4 << 10

@@ -89,14 +89,14 @@ struct TrimTests {
         await log.close()
     }
 
-    @Test("a trimmed log of five times the quota never raises etcd's space alarm")
-    func fiveTimesTheQuota() async throws {
+    @Test("a trimmed log of several times the quota never raises etcd's space alarm")
+    func beyondTheQuota() async throws {
         var options = EtcdCluster.Options()
         options.quotaBytes = 24 << 20
         let cluster = try await EtcdCluster(options)
         let log = try cluster.log()
         var last: UInt64 = 0
-        for round in 1...40 {
+        for round in 1...Rounds.count(16, thorough: 40) {
             let indices = try await propose(48, log, session: UInt64(round), size: 64 << 10)
             // Trim one round late, like a member that has yet to sync.
             if last > 0 { try await log.trim(through: last) }
