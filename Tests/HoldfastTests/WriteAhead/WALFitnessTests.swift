@@ -64,7 +64,8 @@ import Testing
         #expect(connection.corruption.error != nil, "a retest that meets a lock proves no repair")
     }
 
-    private static let damage = Data(repeating: 63, count: 4096)
+    // This is not a constant, because the leak sanitizer does not recognise the tagged pointer in a static `Data`.
+    private static var damage: Data { Data(repeating: 63, count: 4096) }
 
     /// Overwrites the page of the table `items`, and returns its previous content.
     private func replaceItems(in database: DatabaseConnection, at path: String, with bytes: Data) async throws -> Data {
