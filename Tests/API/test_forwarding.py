@@ -1,5 +1,6 @@
 """A node can deliver to the /append of another queue, but never in a circle, which would delete the writes."""
 
+import itertools
 import os
 from unittest import mock
 
@@ -36,8 +37,10 @@ class ForwardingTest(ProgramTest):
                 ring[0][0].post("/append?region=eu", writes(range(1, 6)))
                 self.assert_keeps_writes(ring[0][0], "loop")
                 ring[-1][1].upstream = receiver.server_port
-                until(lambda received=receiver.received: len(received) >= 5)
-                self.assertEqual([key for key, _ in receiver.received], [f"k{n}" for n in range(1, 6)])
+                until(lambda received=receiver.received: len(set(received)) >= 5)
+                # Delivery is at least once, so a write may arrive again, but not after a later one.
+                keys = [key for key, _ in receiver.received]
+                self.assertEqual([key for key, _ in itertools.groupby(keys)], [f"k{n}" for n in range(1, 6)])
 
     def test_moved_writes_do_not_return_as_duplicates(self) -> None:
         hub, (edge, proxy) = self.configured(self.local(name="hub")), self.forwarder("edge")
