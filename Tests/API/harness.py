@@ -17,7 +17,7 @@ import threading
 import time
 import unittest
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple, NoReturn, TypeVar
 
 PROGRAMS = pathlib.Path(os.environ["HOLDFAST_PROGRAMS"]).resolve()
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -28,8 +28,14 @@ SEED = int(os.environ.get("HOLDFAST_SEED", "0"))
 THOROUGH = os.environ.get("HOLDFAST_THOROUGH") == "1"
 # A command behind these words gets namespaces of its own, and all its processes and mounts disappear when it ends.
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
+Case = TypeVar("Case")
 _port_numbers = itertools.count(os.getpid() * 101)
 _reservations: list[socket.socket] = []
+
+
+def selected(cases: list[Case]) -> list[Case]:
+    """The one case that the seed selects, or all of them in a thorough run."""
+    return cases if THOROUGH else [cases[SEED % len(cases)]]
 
 
 def free_port() -> int:

@@ -10,7 +10,7 @@ from typing import Any
 from unittest import mock
 
 from endurance import usage
-from harness import SEED, THOROUGH, Node, ProgramTest, ask, start_etcd, until
+from harness import THOROUGH, Node, ProgramTest, ask, selected, start_etcd, until
 from test_replica_disks import append, used_bytes
 
 # A maintenance round takes 20 ms instead of a second, and the log's limits are a thousandth of the defaults.
@@ -103,10 +103,7 @@ def restarted(cluster: Cluster, number: int) -> None:
 
 class MonthsTest(ProgramTest):
     def test_an_idle_a_slowly_written_or_a_restarted_cluster_reaches_a_level(self) -> None:
-        """The seed selects one of the clusters; HOLDFAST_THOROUGH runs all of them."""
-        steps = [idle, written, restarted]
-        if not THOROUGH:
-            steps = [steps[SEED % len(steps)]]
+        steps = selected([idle, written, restarted])
         with mock.patch.dict(os.environ, ETCD_UNSAFE_NO_FSYNC="true"):
             clusters = [Cluster(self, step.__name__) for step in steps]
         with concurrent.futures.ThreadPoolExecutor(len(steps)) as pool:

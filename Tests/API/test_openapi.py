@@ -6,7 +6,7 @@ import pathlib
 import subprocess
 import sys
 
-from harness import DEPLOYMENT, SEED, THOROUGH, Node, ProgramTest, writes
+from harness import DEPLOYMENT, SEED, Node, ProgramTest, selected, writes
 
 # Most random names would only be refused as unknown regions. 507 is the right response once a random limit is reached.
 CONFIGURATION = """
@@ -39,8 +39,6 @@ class OpenAPITest(ProgramTest):
         self.assertEqual(outcome.returncode, 0, outcome.stdout + outcome.stderr)
 
     def test_the_responses_match_the_document(self) -> None:
-        """The seed selects a local store or a replica; HOLDFAST_THOROUGH runs both."""
-        setups = [self.local, self.replica]
-        for start in setups if THOROUGH else [setups[SEED % 2]]:
+        for start in selected([self.local, self.replica]):
             with self.subTest(setup=start.__name__):
                 self.check(start())

@@ -17,7 +17,7 @@ from typing import NamedTuple
 import holdfast
 import httpx
 import python_apps
-from harness import PROGRAMS, ROOT, SEED, THOROUGH, Node, ProgramTest, free_port, tool, until
+from harness import PROGRAMS, ROOT, Node, ProgramTest, free_port, selected, tool, until
 from python_servers import WebServer, postgres
 
 REGIONS = ["us", "eu", "ap"]
@@ -64,7 +64,7 @@ class ServiceTest(ProgramTest):
     """The seed selects one of the setups; HOLDFAST_THOROUGH runs all of them."""
 
     def test_every_acknowledged_order_is_applied_once_and_in_order_and_one_region_writes_at_a_time(self) -> None:
-        for setup in SETUPS if THOROUGH else [SETUPS[SEED % len(SETUPS)]]:
+        for setup in selected(SETUPS):
             with self.subTest(setup=setup):
                 self.doCleanups()
                 self.setUp()
