@@ -129,6 +129,27 @@ class RollbackTest(EditTest):
             tool("drain", hub, *EU).check_returncode()
             roll_back(edge, copy)
 
+    def test_positions_from_before_and_after_a_rollback_are_not_compared(self) -> None:
+        edge, hub, relay = self.store("edge"), self.store("hub"), self.store("relay")
+        copy = shutil.copytree(edge, self.directory / "copy")
+        append(edge, puts("j=other", "k=old"))
+        twin = shutil.copytree(edge, self.directory / "twin")
+        must("move", edge, *EU, "--to-store", hub, "--yes")
+        must("move", twin, *EU, "--to-store", relay, "--yes")
+        must("park", hub, *EU, "--all", "--yes")
+        # The newer write gets a lower position than the older one had.
+        roll_back(edge, copy)
+        append(edge, puts("k=new"))
+        twin = shutil.copytree(edge, self.directory / "later twin")
+        with self.subTest("retry"):
+            must("move", edge, *EU, "--to-store", hub, "--force", "--yes")
+            self.assertEqual(refusal("dlq", "retry", hub, *EU, "--all")["code"], "orderUnknown")
+            self.assertEqual(values(hub), "new")
+        with self.subTest("move through a third store"):
+            must("move", twin, *EU, "--to-store", target := self.store("target"), "--yes")
+            self.assertEqual(refusal("move", relay, *EU, "--to-store", target, "--yes")["code"], "orderUnknown")
+            self.assertEqual(values(target), "new")
+
     def test_assigned_numbers_are_not_used_again(self) -> None:
         store = self.store("store", puts("k=1"))
         copy = shutil.copytree(store, self.directory / "copy")

@@ -6,7 +6,7 @@ package struct Provenance: Sendable, Hashable {
     package var store: StoreID?
     package var queue: UInt32
     package var position: UInt64
-    /// Whether the write was new when it got this position; otherwise it is older than the position suggests.
+    /// Whether the write is known to be newer than all that had lower positions, because it was new at this one.
     package var isFirst: Bool
 
     package init(store: StoreID? = nil, queue: UInt32, position: UInt64, isFirst: Bool) {
@@ -88,6 +88,22 @@ package struct RequeueLog: Sendable, Hashable {
             all.replaceSubrange(...(Self.runsMax / 8), with: [Self.unknown(merged, of: queue)])
         }
         runs[queue] = all
+    }
+
+    /// Notes that a write has just been moved here from `source`.
+    ///
+    /// If that is in another store, which has handed over higher positions before, the store may have been rolled back
+    /// in between. Those positions then no longer show that their writes are the newer ones.
+    package mutating func noteArrival(from source: Provenance) {
+        guard source.store != nil else { return }
+        for (queue, all) in runs {
+            for (index, run) in all.enumerated() where run.start.store == source.store {
+                let last = run.start.advanced(by: run.positions.upperBound - run.positions.lowerBound)
+                if last.isFirst, last.queue == source.queue, last.position > source.position {
+                    runs[queue]?[index].start.isFirst = false
+                }
+            }
+        }
     }
 
     /// Forgets the entries of a queue before `position`, which must be neither queued nor dead letters.

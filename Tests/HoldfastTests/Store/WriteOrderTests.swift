@@ -130,6 +130,7 @@ private struct History {
             stores[store].queues[source].entries.removeAll { $0.position == entry.position }
             let end = stores[other].queues[target].end
             let place = age.provenance(movedFrom: entry.position, of: UInt32(source), in: name)
+            stores[other].log.noteArrival(from: place)
             stores[other].log.add(end, of: UInt32(target), from: place)
             stores[other].append(entry, to: target, now: now)
         }

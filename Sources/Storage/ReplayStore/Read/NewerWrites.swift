@@ -37,6 +37,8 @@ package struct WriteAge: Sendable {
         var age = self
         age.time = nil
         age.place?.store = place?.store ?? store
+        // A position in a third store may be from before a rollback that this store has not noticed.
+        if place?.store != nil { age.place?.isFirst = false }
         return age
     }
 
