@@ -254,6 +254,8 @@ def fourth(d: Deployment) -> None:
 @scenario
 def migrated(d: Deployment) -> None:
     """Databases with existing rows get their first position as the guide says, and outrank an empty one."""
+    # Only databases with equal rows may get the same position.
+    d.drain()
     for region in d.regions:
         d.stop(region)
         d.sql(region, "DELETE FROM holdfast_position")
