@@ -85,7 +85,13 @@ class Postgres:
 
     def restore(self, file: pathlib.Path, directory: pathlib.Path) -> None:
         self.environment(directory)
-        self.psql(self.name(directory), "--single-transaction", "-f", str(file))
+        arguments = [self.name(directory), "--single-transaction", "-f", str(file)]
+        # A running service locks the tables in another order, so PostgreSQL may abort the restore as a deadlock.
+        for _ in range(3):
+            with contextlib.suppress(subprocess.CalledProcessError):
+                self.psql(*arguments)
+                return
+        self.psql(*arguments)
 
     def delete(self, directory: pathlib.Path) -> None:
         self.psql("postgres", "-c", f'DROP DATABASE "{self.name(directory)}" WITH (FORCE)')
