@@ -6,7 +6,7 @@ package struct Provenance: Sendable, Hashable {
     package var store: StoreID?
     package var queue: UInt32
     package var position: UInt64
-    /// Whether the write is known to be newer than all that had lower positions, because it was new at this one.
+    /// Whether the write was first appended at this position, and is known to be newer than those at lower positions.
     package var isFirst: Bool
 
     package init(store: StoreID? = nil, queue: UInt32, position: UInt64, isFirst: Bool) {
@@ -90,10 +90,10 @@ package struct RequeueLog: Sendable, Hashable {
         runs[queue] = all
     }
 
-    /// Notes that a write has just been moved here from `source`.
+    /// Invalidates the evidence of order that conflicts with a write that has just been moved here from `source`.
     ///
-    /// If that is in another store, which has handed over higher positions before, the store may have been rolled back
-    /// in between. Those positions then no longer show that their writes are the newer ones.
+    /// If writes with higher positions arrived earlier from the same queue of another store, that store may have been
+    /// rolled back and have reused the lower position. The earlier arrivals may then be older, so they lose `isFirst`.
     package mutating func noteArrival(from source: Provenance) {
         guard source.store != nil else { return }
         for (queue, all) in runs {

@@ -37,7 +37,8 @@ package struct WriteAge: Sendable {
         var age = self
         age.time = nil
         age.place?.store = place?.store ?? store
-        // A position in a third store may be from before a rollback that this store has not noticed.
+        // The write was moved here from a third store. The target cannot tell whether that store has been rolled back
+        // since, so the position there does not prove that the write is newer than others.
         if place?.store != nil { age.place?.isFirst = false }
         return age
     }

@@ -16,7 +16,7 @@ extension StoreTransaction {
                 let source = known.next()
                 if duplicates.first == index { duplicates.removeFirst() } else { sources.append(source) }
             }
-            // A move keeps the order of its source, so the first write has the lowest position there.
+            // A move appends writes in their source order, so the first one has the lowest source position.
             if case let first?? = sources.first { core.changesKept.requeues.noteArrival(from: first) }
             try logRequeues(from: sources, at: result.positions.lowerBound, of: try queue(region))
         }
