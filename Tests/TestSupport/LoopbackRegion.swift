@@ -43,10 +43,11 @@ public final class LoopbackRegion {
     public func sequences() throws -> [Int] { try lines("received").compactMap { $0["sequence"] as? Int } }
 
     private func lines(_ name: String) throws -> [[String: Any]] {
+        let file = URL(fileURLWithPath: "\(directory)/\(name)")
+        guard FileManager.default.fileExists(atPath: file.path) else { return [] }
+        let data = Data(try Tool.text(file).utf8)
         // The receiver may be writing the last line, so read only as far as the last line ends.
-        guard let data = FileManager.default.contents(atPath: "\(directory)/\(name)"),
-            let end = data.lastIndex(of: UInt8(ascii: "\n"))
-        else { return [] }
+        guard let end = data.lastIndex(of: UInt8(ascii: "\n")) else { return [] }
         return try data[..<end].split(separator: UInt8(ascii: "\n")).compactMap { line in
             try JSONSerialization.jsonObject(with: Data(line)) as? [String: Any]
         }

@@ -93,8 +93,8 @@ public enum Tool {
 
     /// The contents of a file.
     ///
-    /// An empty file is not read, because Foundation would keep the buffer.
-    private static func text(_ file: URL) throws -> String {
+    /// An empty file is not read, because Foundation would leak its buffer, which the address sanitizer reports.
+    static func text(_ file: URL) throws -> String {
         let size = try file.resourceValues(forKeys: [.fileSizeKey]).fileSize ?? 0
         return size == 0 ? "" : String(decoding: try Data(contentsOf: file), as: UTF8.self)
     }
