@@ -171,7 +171,8 @@ final class RegionReplay: Sendable {
             )
         }
         let most = progress.pace.settings.backoffMaxMilliseconds(after: troubles)
-        let end = elapsed + Int64.random(in: 0...most)
+        // The jitter must not cancel the wait, or the retry would follow the error immediately.
+        let end = elapsed + max(1, Int64.random(in: 0...most))
         while !isEnding, end > elapsed { await doze(end - elapsed) }
     }
 
