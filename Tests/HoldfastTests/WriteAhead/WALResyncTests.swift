@@ -23,10 +23,11 @@ struct WALResyncTests {
 
     @Test("R5: a database applies nothing behind a gap in its queue") func gap() async throws {
         try await WALDeployment.run { d in
-            d.eu.faults.withLock { $0.isUnreachable = true }
+            // Without the pause, the replay could read "a" before it is dropped, and its delivery would close the gap.
+            try await d.controller.pause("eu")
             try await d.controller.setLimits(QueueLimits(entriesMax: 1, overflow: .dropOldest), for: "eu")
             for request in ["a", "b"] { try await d.us.submit(request) }
-            d.eu.faults.withLock { $0.isUnreachable = false }
+            try await d.controller.resume("eu")
             try await d.eu.expectSoon { try await d.wal.cursors["eu"] != nil }
             #expect(try d.eu.items == ["first=1"])
             #expect(try await d.marked == ["eu"])
