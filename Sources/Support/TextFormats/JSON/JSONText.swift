@@ -33,7 +33,7 @@ extension [UInt8] {
 
     /// Adds two lower-case hexadecimal digits for each byte.
     mutating func append(hexadecimal bytes: Span<UInt8>) {
-        append(addingCapacity: bytes.count * 2) { text in
+        append(room: bytes.count * 2) { text in
             for index in 0..<bytes.count {
                 text.append(hexadecimalDigit(bytes[index] >> 4))
                 text.append(hexadecimalDigit(bytes[index] & 15))
