@@ -172,7 +172,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
             try await controller.append((first..<(first + 100)).map { write($0) }, to: region)
             let sink: ReplaySink = { _ in }
             try await shipping(controller, sink) { service in
-                try await time.advance { service.status(of: region)?.lastDeliveredAt != nil }
+                try await time.advance { service.status(of: region)?.entriesPerSecond ?? 0 > 0 }
                 #expect(9...11 ~= service.status(of: region)?.entriesPerSecond ?? 0)
                 try await time.advance { try await queue(controller).entries == 0 }
                 #expect(9...11 ~= service.status(of: region)?.entriesPerSecond ?? 0)
