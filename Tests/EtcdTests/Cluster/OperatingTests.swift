@@ -265,7 +265,10 @@ struct OperatingTests {
         try await cluster.ask(0, "POST", "/configure", Self.deployment)
         try await cluster.ask(0, "POST", "/switchover?region=eu")
         try await cluster.ask(0, "POST", "/fail?region=eu")
-        let asked = try await text(cluster, "GET", "/metrics")
+        // Replicas accept commands before the election has ended, and before each has reported its progress.
+        let asked = try await wait(cluster, "/metrics") {
+            $0.contains(/holdfast_leader{member="r[01]"} 1/) && $0.ranges(of: "holdfast_replica_lag{").count >= 2
+        }
         #expect(asked.contains(#"holdfast_failovers_total{reason="switchover"} 1"#))
         #expect(asked.contains(#"holdfast_failovers_total{reason="demanded"} 1"#))
         #expect(asked.contains(#"holdfast_failovers_total{reason="automatic"} 0"#))
