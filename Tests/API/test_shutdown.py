@@ -78,15 +78,27 @@ class ShutdownTest(ProgramTest):
             self.assert_queued(node, load.acknowledged)
 
     def test_is_not_ready_but_serves_until_its_clients_have_left(self) -> None:
+        # The node stays unconfigured, because a successful check of /ready would make it wait for the whole delay.
         node = self.local("--shutdown-delay", "10min")
-        node.post("/configure", DEPLOYMENT)
+        node.get("/deliveries")
         node.process.terminate()
         until(lambda: node.get("/deliveries") and node.ask("GET", "/ready").json.get("reason") == "stopping")
         for _ in range(10):
             statuses = [node.ask("GET", path).status for path in ("/ready", "/live", "/deliveries")]
             self.assertEqual(statuses, [503, 200, 200])
-        node.post("/append?region=eu", writes([1]))
         self.assert_exits_in_order(node)
+
+    def test_a_pause_in_the_requests_does_not_end_the_delay_behind_a_load_balancer(self) -> None:
+        checked, unchecked = (self.local("--shutdown-delay", "10min", name=name) for name in ("checked", "unchecked"))
+        checked.post("/configure", DEPLOYMENT)
+        until(lambda: checked.ask("OPTIONS", "/ready").status == 200)
+        checked.process.terminate()
+        until(lambda: checked.ask("GET", "/ready").status == 503)
+        # The other node exits after a pause in its requests, so the first one has then been idle for at least as long.
+        unchecked.post("/configure", DEPLOYMENT)
+        unchecked.process.terminate()
+        self.assert_exits_in_order(unchecked)
+        checked.post("/append?region=eu", writes([1]))
 
     def test_uploads_downloads_and_long_polls_end_normally(self) -> None:
         node, body = self.local(), writes([99]).encode()

@@ -18,7 +18,7 @@ package final class Shutdown: Sendable {
 
     /// The minimum time that requests and sends in flight get to finish.
     package static let graceMilliseconds: Int64 = 5000
-    /// The clients are assumed to have moved elsewhere once they have sent nothing for this long.
+    /// Without health checks, the clients are assumed to have left once they have sent nothing for this long.
     package static let quietMilliseconds: Int64 = 500
 
     private struct State {
@@ -36,10 +36,15 @@ package final class Shutdown: Sendable {
 
     /// Announces the shutdown, drains the node, and returns once no work delays it any more.
     ///
-    /// `delayMilliseconds`: The longest time for which the node goes on serving while `requests` still arrive.
+    /// `delayMilliseconds`: The longest time for which the node goes on serving while `requests` may still arrive.
     package func run(delayMilliseconds: Int64, watching requests: RequestMetrics) async {
         let drainsAt = System.elapsedMilliseconds + delayMilliseconds
         change { $0.phase = .announced }
+        // A load balancer sends requests until enough of its checks have failed, even after a pause in the traffic. A
+        // request that arrives just as the node closes its connection would fail.
+        if requests.hasReportedReady(within: delayMilliseconds) {
+            try? await Task.sleep(for: .milliseconds(delayMilliseconds))
+        }
         while let idle = requests.idleMilliseconds, !Task.isCancelled {
             let pause = min(Self.quietMilliseconds - idle, drainsAt - System.elapsedMilliseconds)
             guard pause > 0 else { break }

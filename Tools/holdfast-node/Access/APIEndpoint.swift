@@ -37,8 +37,8 @@ struct ClientOptions: ParsableArguments {
     var threads: Int?
     @Option(
         help: """
-            After SIGTERM, go on serving for up to this long while requests still arrive, so that a load balancer \
-            can notice that /ready fails. A bare number means seconds.
+            After SIGTERM, go on serving for this long, so that a load balancer can notice that /ready fails. If \
+            nothing checks /ready, the delay ends once requests stop arriving. A bare number means seconds.
             """
     )
     var shutdownDelay = NumberOrDuration<1000>(milliseconds: 3000)

@@ -22,6 +22,7 @@ package final class RequestMetrics: Sendable {
     private struct State {
         var durations: [Series: Histogram] = [:]
         var lastUsedAt: Int64?
+        var lastReadyAt: Int64?
     }
 
     private let state = Lock(State())
@@ -31,11 +32,20 @@ package final class RequestMetrics: Sendable {
     /// The time since the last response, ignoring probes and scrapes; nil if there has been none.
     var idleMilliseconds: Int64? { state.withLock { $0.lastUsedAt }.map { System.elapsedMilliseconds - $0 } }
 
+    /// Whether `/ready` has returned 200 within the last `milliseconds`.
+    func hasReportedReady(within milliseconds: Int64) -> Bool {
+        state.withLock { $0.lastReadyAt }.map { System.elapsedMilliseconds - $0 < milliseconds } ?? false
+    }
+
     package func record(_ label: Label, status: Int, seconds: Double) {
         let series = Series(route: label.route.map { ObjectIdentifier($0) }, status: status)
         state.withLock { state in
             state.durations[series, default: Histogram(bounds: Histogram.seconds)].record(seconds)
-            if label.route?.isMonitoring == false { state.lastUsedAt = System.elapsedMilliseconds }
+            if label.route?.isMonitoring == false {
+                state.lastUsedAt = System.elapsedMilliseconds
+            } else if status == 200, label.route?.path == "/ready" {
+                state.lastReadyAt = System.elapsedMilliseconds
+            }
         }
     }
 
