@@ -3,7 +3,6 @@
 import contextlib
 import datetime
 import http.client
-import itertools
 import json
 import os
 import re
@@ -64,13 +63,16 @@ class UnattendedTest(ProgramTest):
     def test_requests_leave_no_memory_behind(self) -> None:
         node, sizes = self.local(), []
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.port, timeout=60)) as client:
-            for _ in range(5):
+            # Each request's timer holds memory for 300 ms, so the heap grows whenever the request rate reaches a new
+            # peak. That can happen in several consecutive rounds, but only a leak grows it in all of them.
+            for _ in range(30):
                 for _ in range(1000):
                     client.request("GET", "/live")
                     client.getresponse().read()
                 sizes.append(usage(node)["KiB"])
-        # Caches grow in some rounds, but a leak does in all.
-        self.assertLess(min(after - before for before, after in itertools.pairwise(sizes)), 48, sizes)
+                if len(sizes) > 1 and sizes[-1] - sizes[-2] < 48:
+                    return
+        self.fail(f"The node's memory grew in every round: {sizes} KiB")
 
     def test_a_new_volume_counts_as_empty(self) -> None:
         self.enterContext(contextlib.chdir(self.directory))
