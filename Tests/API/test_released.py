@@ -172,7 +172,8 @@ def masked(value: Any, name: str = "") -> Any:
 def parsed(text: str) -> list[Any]:
     """The lines of a text as JSON where they are that, without the parts that differ between runs."""
     text = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UUID", text)
-    text = re.sub(r"(?<=127\.0\.0\.1:)\d+|(?<=applied )\d+|(?<=holdfast-api-)\w+|\d{8}T\d{6}Z?", "N", text)
+    text = re.sub(r'(?<=")/[^"]*holdfast-api-\w+', "DIRECTORY", text)
+    text = re.sub(r"(?<=127\.0\.0\.1:)\d+|(?<=applied )\d+|\d{8}T\d{6}Z?", "N", text)
     text = re.sub(r'(?<="holdfast":")[\d.]+|(?<="version":")[\d.]+', "VERSION", text)
     text = re.sub(r"(?<=recorded at )\S+Z", "TIME", text)
     text = re.sub(r" --if-plan [0-9a-f]{12}", "", text)
