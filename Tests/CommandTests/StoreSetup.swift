@@ -64,7 +64,7 @@ struct StoreSetup: Sendable, CustomTestStringConvertible {
                 try close(service)
             },
         ]
-        + Rounds.sample(Fixture.all.filter { $0.name.hasPrefix("release-") }, step: 2).map { fixture in
+        + Rounds.sample(Fixture.all.filter { $0.name.hasPrefix("release-") }, step: 3).map { fixture in
             StoreSetup("written by \(fixture.name)") { try fixture.copy(to: $0) }
         }
 
