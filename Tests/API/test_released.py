@@ -22,7 +22,8 @@ GOLDEN = pathlib.Path(__file__).with_name("released")
 # Members whose values depend on the time, on random numbers or on the machine; only their type is compared.
 VARYING = re.compile(
     r"(?i).*(AtMs|nowMs|beforeMs|oldestMs|silen(t|ce)Ms|agoMs|SeenMs|createdMs|UpMs|timeMs|index|digest|uuid|bytes.*"
-    r"|seconds|storeId|lastTransaction|checksum|sha256|lag|movedMs|TickMs|chain|redelivered|openedBy|madeMs|elapsedMs)"
+    r"|seconds|storeId|lastTransaction|checksum|sha256|lag|movedMs|TickMs|chain|redelivered|openedBy|madeMs|elapsedMs"
+    r"|pendingMs|slowOperations|slowMs|calmMs|failingMs)"
 )
 TOOL_ADVICE = "'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
 # Recorded texts that were changed on purpose, and what replaces each one.
@@ -237,6 +238,8 @@ class ReleasedTest(ProgramTest):
     def test_routes(self) -> None:
         node = self.replica()
         until(lambda: node.get("/status").json["leader"] and node.get("/status").json["replicas"][0]["address"])
+        # The replica asks for the size of etcd in the background.
+        until(lambda: node.get("/status").json["log"]["members"][0].get("space"))
         self.compare("routes", [{"request": step} | self.route(node, step) for step in steps(ROUTES)])
 
     def test_socket(self) -> None:
