@@ -109,7 +109,7 @@ import Testing
         let told = try store.run("compact", "--to", copies[1], "--format", "table").output
         #expect(told.contains("do not write to \(store.path) any more"))
         #expect(try compact(store.path)["takesPlaceOf"] == nil)
-        #expect(try Tool.run(["compact", "--help"]).output.contains("so it replaces the"))
+        #expect(try Tool.run(["compact", "--help"]).output.contains("is then a backup"))
     }
 
     @Test("compact trains no dictionary on too little data, and says so") func tooLittle() throws {

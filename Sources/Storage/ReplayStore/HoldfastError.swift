@@ -444,8 +444,9 @@ extension HoldfastError {
     package static var isBackup: Self {
         Self(
             code: .backup,
-            message: "The directory holds a backup. A backup has the same identity as its store, so it is never "
-                + "changed. Create a store from it with 'holdfast restore'."
+            message: "The directory holds a backup. A backup has the same identity as its store, and lacks that "
+                + "store's later writes, so it is never changed. Use the original store if you still have it. "
+                + "Otherwise create a store from the backup with 'holdfast restore'."
         )
     }
 }

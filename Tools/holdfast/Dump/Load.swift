@@ -14,6 +14,9 @@ struct Load: ParsableCommand, Interruptible {
             until the trailer has been read and verified, so no command can open it earlier. If the load fails, the \
             store is removed. Only blank lines may follow the trailer.
 
+            Unlike 'restore', this command marks no region and keeps the epoch. If the original store has accepted \
+            writes since the dump, run 'holdfast restore' on the new store, and use its result.
+
             The digest covers the content, not the formatting, so the dump may have been converted to UTF-16 or to \
             other line endings, or passed through a JSON processor such as jq.
 
@@ -102,15 +105,29 @@ struct Load: ParsableCommand, Interruptible {
             left.append((region, last))
         }
         let identity = try loader.finish(store, leftMeanwhile: left)
+        try printResult(identity, entries: loader.entries)
+    }
+
+    /// Prints the result, with the age of the content: a load cannot know what the original has accepted since.
+    private func printResult(_ identity: StoreID, entries: UInt64) throws {
+        let changed = try StoreReader.open(store).withSnapshot { (view) throws(HoldfastError) in
+            try view.hasNoDeployment() ? view.superblock.created : try view.machine().time
+        }
+        let age = max(0, Timestamp(milliseconds: SystemTime().wallMilliseconds).milliseconds(since: changed))
+        let warning =
+            "The content was last changed at \(changed.text), \(durationText(age)) ago. If the original store has "
+            + "accepted writes or changed its primary since the dump, do not use this one directly. Restore it, which "
+            + "marks the regions that lack writes: holdfast restore \(shellQuoted(store)) --to "
+            + "\(Advice.beside(store, "-restored"))"
         let format = format.forObject
         guard format == .table else {
             return try format.print([
-                Field("store", store), Field("storeUUID", identity.description), Field("entries", loader.entries),
+                Field("store", store), Field("storeUUID", identity.description), Field("entries", entries),
+                Field("changedAtMs", changed), Field("ageMs", age), Field("warning", warning),
             ])
         }
-        let result =
-            "Loaded \(counted(loader.entries, "entry", "entries")) into \(store), with the identity \(identity)."
-        try Output().print(wrapped(printable(result), to: Output.terminalColumns))
+        let result = "Loaded \(counted(entries, "entry", "entries")) into \(store), with the identity \(identity)."
+        try Output().print([result, warning].flatMap { wrapped(printable($0), to: Output.terminalColumns) })
     }
 
     private func malformed(_ line: UInt64, _ reason: String) -> Failure {

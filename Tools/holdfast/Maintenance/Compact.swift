@@ -8,9 +8,9 @@ struct Compact: ParsableCommand, Interruptible {
         commandName: "compact",
         abstract: "Rewrite a store's file without free space, and merge small blocks.",
         discussion: """
-            --to does not change the store, and works while it is in use. The copy has the store's state as of one \
-            commit, and the same identity, so it replaces the store: from then on, write to only one of the two. For \
-            an independent second store, make a backup and restore it.
+            --to does not change the store. The copy of a closed store has the same identity and can replace it: from \
+            then on, write to only one of the two. If a process has the store open, or changes it during the command, \
+            the copy lacks its later writes. The result is then a backup, which only 'holdfast restore' makes writable.
 
             --in-place requires that no process has the store open. It writes the new file next to the old one, syncs \
             it, and renames it. If the command is killed, the store has either the complete old file or the complete \
@@ -26,8 +26,8 @@ struct Compact: ParsableCommand, Interruptible {
             retrained on the queued entries, or removed if there are too few.
 
             Examples:
-              holdfast compact ./store --to ./smaller
               holdfast compact ./store --in-place --train-dictionary --yes
+              holdfast compact ./store --to /other-disk/store
             """
     )
 
@@ -79,10 +79,7 @@ struct Compact: ParsableCommand, Interruptible {
             Field(json: "storedBefore", report.storedBefore), Field(json: "storedAfter", report.storedAfter),
             Field(text: "block data", text(report.storedBefore, report.storedAfter)),
         ]
-        if let to {
-            let identity = "the same as the original: \(to) replaces it, so do not write to \(argument.store) any more"
-            fields.append(Field("takesPlaceOf", argument.store, as: "identity", identity))
-        }
+        if let to { fields += copyFields(to, backedUp: report.backedUp) }
         if trainDictionary || report.dictionary != nil {
             let trained = report.dictionary.map { "number \($0), \(report.dictionaryBytes) B" }
             let none = "none: the queued entries are too few or too different for one"
@@ -92,6 +89,20 @@ struct Compact: ParsableCommand, Interruptible {
             ]
         }
         try format.forObject.print(fields)
+    }
+
+    /// Says whether the copy can replace the original.
+    private func copyFields(_ copy: String, backedUp: Timestamp?) -> [Field] {
+        guard let backedUp else {
+            let text = "the same as the original: \(copy) replaces it, so do not write to \(argument.store) any more"
+            return [Field("takesPlaceOf", argument.store, as: "identity", text)]
+        }
+        let warning =
+            "The copy is a backup, so it cannot replace a store: it lacks the writes that were accepted after "
+            + "\(backedUp.text). To shrink a store that is in use, stop its service, and compact it with --in-place."
+        return [
+            Field(json: "takesPlaceOf", String?.none), Field(json: "backedUpMs", backedUp), Field("warning", warning),
+        ]
     }
 
     private func printPlan() throws {

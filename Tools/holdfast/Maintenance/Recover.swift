@@ -10,7 +10,7 @@ struct Recover: ParsableCommand, Interruptible {
         discussion: """
             This scans the data file page by page, copies all rows and blocks with a valid checksum to a new store \
             with a new identity, and verifies that store. It works even if the damaged store can no longer be opened. \
-            The damaged store is not changed, and no process may have it open.
+            The damaged store is not changed, and no process may have it open. If it is a backup, so is the result.
 
             Data that could not be read is reported by region and position, and recorded as lost (see 'holdfast \
             lost'). The affected regions are marked as needing a resynchronisation. The exit code is 65 if data is \
@@ -81,7 +81,8 @@ struct Recover: ParsableCommand, Interruptible {
         func say(if isSo: Bool = true, _ text: String) throws {
             for line in isSo ? wrapped(text, to: Output.terminalColumns) : [] { try output.line(line) }
         }
-        try say("\(verdict): \(to) is a new store, synced and verified, with the identity \(report.store)")
+        let kind = report.backedUp == nil ? "store" : "backup"
+        try say("\(verdict): \(to) is a new \(kind), synced and verified, with the identity \(report.store)")
         let damaged = report.damagedPairs > 0 ? "; \(report.damagedPairs) rows in them are damaged" : ""
         try say("\(report.leaves) leaf pages were read\(damaged)")
         for loss in report.journalLosses { try say("In the journal, \(loss).") }
@@ -99,6 +100,11 @@ struct Recover: ParsableCommand, Interruptible {
             if: report.isControllerNew,
             "The controller's state could not be read, or was out of date. The new store starts with epoch "
                 + "\(report.epoch), one above the highest known epoch."
+        )
+        try say(
+            if: report.mayBeBackup,
+            "The superblock could not be read. If the damaged store was a backup, run 'holdfast restore' on the new "
+                + "one, because it lacks the later writes."
         )
         try say(if: report.isHistoryCut, "The newest events of the history are missing.")
         try say(
@@ -124,7 +130,9 @@ struct Recover: ParsableCommand, Interruptible {
             "The identities of lost entries are still recorded, so appending them again has no effect. Append them "
                 + "under a new incarnation, or bring the region up to date by other means."
         )
-        try say("next: holdfast \(hasLost ? "lost" : "queues") \(shellQuoted(to))")
+        let restore = "restore \(shellQuoted(to)) --to \(Advice.beside(to, "-restored"))"
+        let inspect = "\(hasLost ? "lost" : "queues") \(shellQuoted(to))"
+        try say("next: holdfast \(report.backedUp == nil ? inspect : restore)")
         try output.flush()
     }
 }
@@ -172,7 +180,8 @@ extension StoreRecover.Report {
             ("journalLosses", journalLosses.map(\.json).json),
             ("controllerNew", isControllerNew.json), ("epoch", epoch.json), ("historyCut", isHistoryCut.json),
             ("different", isDifferent.json), ("leaves", leaves.json), ("damagedPairs", damagedPairs.json),
-            ("regions", regions.map { JSON.object($0.fields.members) }.json),
+            ("regions", regions.map { JSON.object($0.fields.members) }.json), ("backedUpMs", backedUp.json),
+            ("mayBeBackup", mayBeBackup.json),
         ])
     }
 }

@@ -1,5 +1,7 @@
+private import Bytes
 private import Glibc
 internal import Platform
+package import RegionFailover
 internal import ReplayFormat
 package import ReplayStore
 
@@ -25,6 +27,8 @@ package enum StoreCompact {
         package var dictionary: UInt32?
         /// The size of the dictionary in bytes.
         package var dictionaryBytes = 0
+        /// When the copy was made, if it is a backup.
+        package var backedUp: Timestamp?
     }
 
     /// Copies the store at `source` to a new one at `destination`.
@@ -32,17 +36,33 @@ package enum StoreCompact {
     /// The source is not changed, and may be in use: the copy has its state as of one commit. On return, the copy is
     /// verified and on the disk. If this throws, nothing is left at `destination`. An incomplete copy that a killed
     /// process has left there is replaced.
+    ///
+    /// A plain copy of a store that is in use becomes a backup, because it lacks the writes that the store accepts later.
     package static func copy(
         from source: String,
         to destination: String,
         _ rewriting: Rewriting = Rewriting()
     ) throws(HoldfastError) -> Report {
+        let began = Timestamp(milliseconds: System.wallMilliseconds)
+        // A lock would make a service fail to start during the copy, so the source is observed before and after it.
+        let before = rewriting.purpose == .same ? closedState(of: source) : nil
         let reader = try StoreReader.open(source, by: .transaction)
         do throws(HoldfastError) {
             try StoreDestination.removeUnfinished(destination)
-            return try write(reader, destination, DataFile.name, rewriting)
+            return try write(reader, destination, DataFile.name, rewriting) {
+                guard rewriting.purpose == .same else { return nil }
+                return before != nil && closedState(of: source) == before ? nil : began
+            }
         } catch {
             throw explained(error, destination)
+        }
+    }
+
+    /// The rows that every change of a queue or of the failover state alters; nil if a process has the store open.
+    private static func closedState(of path: String) -> [[[UInt8]: [UInt8]]]? {
+        guard (try? DirectoryLock.user(of: path)) == .some(nil) else { return nil }
+        return try? StoreReader.open(path).withSnapshot { (view) throws(HoldfastError) in
+            [try view.rows(of: .regions), try view.controllerRows()]
         }
     }
 
@@ -107,11 +127,13 @@ package enum StoreCompact {
         return report
     }
 
+    /// `backupTime`: Called once the copy is verified; a result other than nil turns the copy into a backup.
     private static func write(
         _ reader: StoreReader,
         _ destination: String,
         _ file: String,
-        _ rewriting: Rewriting
+        _ rewriting: Rewriting,
+        backupTime: () -> Timestamp? = { nil }
     ) throws(HoldfastError) -> Report {
         let before = try reader.fileSize()
         let builder = try StoreBuilder(destination, file: file)
@@ -132,9 +154,14 @@ package enum StoreCompact {
                 }
             )
         }
+        var report = rewritten
+        report.backedUp = superblock.backedUp ?? backupTime()
+        if let time = report.backedUp, superblock.backedUp == nil {
+            let key = Key.text(Superblock.Name.backup.rawValue)
+            try builder.replace([(.superblock, key, [UInt8](bigEndian: time.milliseconds))])
+        }
         try builder.complete()
         let after = try system { () throws(SystemError) in try File(destination + "/" + file, O_RDONLY).size() }
-        var report = rewritten
         (report.bytesBefore, report.bytesAfter) = (before, after)
         return report
     }

@@ -214,9 +214,11 @@ package final class StoreLoader {
     ///
     /// `leftMeanwhile`: The last acknowledged position of each region whose entries were acknowledged during the dump,
     /// as listed in the dump's trailer.
+    /// `backedUp`: The time to record if the result is a backup; nil for a store.
     package func finish(
         _ path: String,
-        leftMeanwhile: [(region: RegionID, last: UInt64)]
+        leftMeanwhile: [(region: RegionID, last: UInt64)],
+        backedUp: Timestamp? = nil
     ) throws(HoldfastError) -> StoreID {
         guard Set(regionRows.keys) == Set(queues.keys) else { throw Self.malformed("rows of regions are missing.") }
         var lasts: [RegionID: UInt64] = [:]
@@ -262,7 +264,7 @@ package final class StoreLoader {
             try Superblock { (name) throws(FormatError) in rows[name] }
         }
         superblock.store = store
-        superblock.backedUp = nil
+        superblock.backedUp = backedUp
         // The dump already includes the changes in the source's journal, so the new store starts without one.
         superblock.journal?.id = nil
         try builder.finish(superblock, kept)

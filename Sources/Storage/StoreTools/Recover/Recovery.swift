@@ -179,7 +179,7 @@ struct Recovery {
             try loader.put(fields, key: Key.text(name.rawValue), in: .superblock)
         }
         for (key, fields) in rows.kept.rows { try loader.put(fields, key: key, in: .superblock) }
-        _ = try loader.finish(destination, leftMeanwhile: [])
+        _ = try loader.finish(destination, leftMeanwhile: [], backedUp: superblock.backedUp)
         return results
     }
 

@@ -37,6 +37,8 @@ struct SalvagedRows {
     private(set) var names: [UInt32: RegionID] = [:]
     /// The number of key-value pairs whose checksum matches no table.
     private(set) var damaged = 0
+    /// Whether one of them has the key and the size of the superblock's row `backup`.
+    private var hasDamagedBackupRow = false
 
     /// The controller's rows by page; rows on the same page are from the same commit.
     private var controllerPages: [[[UInt8]: [UInt8]]] = []
@@ -118,10 +120,14 @@ struct SalvagedRows {
     func newSuperblock(store: StoreID, now: Timestamp) -> Superblock {
         var new = Superblock(store: store, created: now)
         var found = [Superblock.Name: [UInt8]](uniqueKeysWithValues: new.encoded())
-        for name in [.store, .mode, .outbox] as [Superblock.Name] { found[name] = superblock[name] ?? found[name] }
+        for name in [.store, .mode, .outbox, .backup] as [Superblock.Name] {
+            found[name] = superblock[name] ?? found[name]
+        }
         if let old = try? Superblock(decoding: { (name) throws(FormatError) in found[name] }) {
             (new.created, new.mode, new.outbox) = (old.created, old.mode, old.outbox)
+            new.backedUp = old.backedUp
         }
+        if new.backedUp == nil, hasDamagedBackupRow { new.backedUp = now }
         let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
         new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
         for found in lost.values { new.incompatibleFeatures |= found.row.features }
@@ -145,7 +151,12 @@ struct SalvagedRows {
     /// Call this after the last page has been added.
     mutating func finish() {
         let known = Set(queueNumbers).sorted()
-        for pair in pending where !takeNumbered(pair, known) { damaged += 1 }
+        for pair in pending where !takeNumbered(pair, known) {
+            damaged += 1
+            if pair.key == Key.text(Superblock.Name.backup.rawValue), pair.value.count == 8 + Row.checksumSize {
+                hasDamagedBackupRow = true
+            }
+        }
         pending = []
         func age(_ page: [[UInt8]: [UInt8]]) -> (epoch: UInt64, event: UInt64, time: Int64) {
             let fields = page[Key.controller(ControllerRows.Name.time.rawValue)]

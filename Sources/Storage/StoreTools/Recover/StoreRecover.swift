@@ -75,6 +75,10 @@ package enum StoreRecover {
         package var isHistoryCut = false
         /// Whether the new store's digest differs from the damaged one's, although no row is known to be missing.
         package var isDifferent = false
+        /// When the backup was made, if the damaged store was one; the result is then a backup too.
+        package var backedUp: Timestamp?
+        /// Whether the superblock was lost, so that it is unknown whether the damaged store was a backup.
+        package var mayBeBackup = false
 
         package var isComplete: Bool {
             regions.allSatisfy {
@@ -87,7 +91,7 @@ package enum StoreRecover {
     /// Recovers the store at `path` into a new directory; on return, the new store has passed a full check and is on
     /// the disk.
     ///
-    /// The source is not changed. The new store has a new identity.
+    /// The source is not changed. The new store has a new identity, and is a backup if the source was one.
     ///
     /// - Throws: ``HoldfastError``, with `damaged` also if the rows lack information that `knowledge` must provide.
     ///   Nothing was written then.
@@ -151,6 +155,8 @@ package enum StoreRecover {
         report.isHistoryCut = recovery.isHistoryCut
         report.regions = try recovery.write(machine.snapshot, to: destination, as: report.store)
         FaultPoint.reach(.recover)
+        report.backedUp = rows.newSuperblock(store: report.store, now: now).backedUp
+        report.mayBeBackup = report.backedUp == nil && rows.superblock[.format] == nil
         // Rows that this version does not recognise or copy are not counted as missing. Comparing the digests detects
         // such a loss.
         if report.isComplete, let meta = source.meta, let before = digest(file, meta) {

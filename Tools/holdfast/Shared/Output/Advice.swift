@@ -74,10 +74,8 @@ extension HoldfastError {
                 " This command can share the store with a service that listens on 'control.sock', but that process is "
                 + "not listening. It is another command, a service with Holdfast 0.1.0, or a service whose log "
                 + "explains why it has no socket. Use --wait 1h to wait for it to exit."
-        case (.inUse, let path?) where HoldfastTool.subcommand == "compact":
-            message +=
-                " To compact it while it is in use, write a copy with "
-                + "'holdfast compact \(shellQuoted(path)) --to \(Advice.beside(path, "-compact"))'."
+        case (.inUse, _) where HoldfastTool.subcommand == "compact" && path != nil:
+            message += " A store cannot be compacted while it is in use, so stop that process first."
         default: break
         }
         if let path, reason != .copy { message = Advice.naming(path, message) }
