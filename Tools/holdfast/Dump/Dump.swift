@@ -56,7 +56,7 @@ struct Dump: ParsableCommand, Interruptible {
         let header = try reader.dumpHeader(withRows: !entriesOnly)
         var printer = DumpPrinter(entriesOnly: entriesOnly)
         do {
-            try printer.structure(header.json)
+            for line in header.lines { try printer.structure(line) }
             var left: [JSON] = []
             for region in header.regions { left += try dump(region, of: header, reader, &printer) }
             for row in header.rows { try printer.structure(Self.json(row)) }
@@ -134,7 +134,9 @@ struct Dump: ParsableCommand, Interruptible {
                 [("region", region.json)]
             )
         }
-        return left
+        // One range also covers the recorded gaps between these positions, which would split it without bound.
+        guard let first = left.first, let last = left.last else { return [] }
+        return [first.lowerBound...last.upperBound]
     }
 
     /// Compares a region's counters at two times, and says how entries left its queue other than by acknowledgement.
@@ -221,27 +223,5 @@ extension Hash128 {
             let low = UInt64(text.suffix(16), radix: 16)
         else { return nil }
         self.init(high: high, low: low)
-    }
-}
-
-extension DumpHeader {
-    /// The first line of a dump.
-    var json: JSON {
-        .object([
-            ("dump", "holdfast".json), ("version", 1.json), ("formatVersion", UInt64(Superblock.currentVersion).json),
-            ("storeUUID", store.description.json), ("createdMs", created.json), ("regions", regions.map(\.json).json),
-        ])
-    }
-}
-
-extension DumpHeader.Region {
-    fileprivate var json: JSON {
-        let anchors = anchors.sorted { $0.key < $1.key }.map { position, digest in
-            JSON.object([("before", position.json), ("chain", digest.text.json)])
-        }
-        return .object([
-            ("region", region.json), ("queue", UInt64(queue).json), ("head", head.json), ("through", through.json),
-            ("anchors", anchors.json),
-        ])
     }
 }

@@ -42,7 +42,8 @@ struct Load: ParsableCommand, Interruptible {
     }
 
     func run() throws {
-        var objects = try ObjectReader(file, areCommands: true)
+        // Releases up to 1.1.0 list every gap in the header and in the trailer, which needs 1 GiB for 16 million.
+        var objects = try ObjectReader(file, areCommands: true, lengthMax: 1 << 30)
         var loader: StoreLoader?
         var digest = DumpDigest()
         var line: UInt64 = 0
@@ -54,7 +55,7 @@ struct Load: ParsableCommand, Interruptible {
                 digest.take(object)
                 continue
             }
-            guard let json = try? JSON(object), let members = json.members else {
+            guard let json = try? JSON(object, valuesMax: .max), let members = json.members else {
                 // If this is the last line, the dump was truncated in the middle of it.
                 if loader != nil, try objects.next() == nil { throw cut(line) }
                 throw malformed(line, InputHint.fault(object)?.reason ?? "it is not a JSON object")
@@ -69,7 +70,7 @@ struct Load: ParsableCommand, Interruptible {
                 if let loader {
                     try loader.take(members, object)
                 } else {
-                    loader = try StoreLoader(store, header: members)
+                    loader = try StoreLoader(store, regions: try DumpHeader.regions(in: members))
                 }
             } catch let fault as MalformedLine {
                 throw malformed(line, fault.reason)
@@ -149,35 +150,6 @@ struct Load: ParsableCommand, Interruptible {
 }
 
 extension StoreLoader {
-    /// Starts a load with the header of a dump.
-    fileprivate convenience init(_ path: String, header members: [String: JSON]) throws {
-        guard members["dump"]?.stringValue == "holdfast", case .array(let values)? = members["regions"] else {
-            throw MalformedLine("it is not the header of a dump")
-        }
-        guard members["version"]?.unsignedValue == 1 else {
-            throw MalformedLine("the dump's version is not 1, the only one that this program reads")
-        }
-        var regions: [DumpHeader.Region] = []
-        for value in values {
-            guard let fields = value.members, let region = fields["region"]?.region,
-                let queue = fields["queue"]?.unsignedValue.flatMap({ UInt32(exactly: $0) }),
-                let head = fields["head"]?.unsignedValue, let through = fields["through"]?.unsignedValue,
-                case .array(let anchors)? = fields["anchors"]
-            else { throw MalformedLine("a region in the header is malformed") }
-            var digests: [UInt64: Hash128] = [:]
-            for anchor in anchors {
-                guard let before = anchor.members?["before"]?.unsignedValue,
-                    let chain = anchor.members?["chain"]?.stringValue.flatMap({ Hash128(text: $0) })
-                else { throw MalformedLine("an anchor of region '\(region)' is malformed") }
-                digests[before] = chain
-            }
-            regions.append(
-                DumpHeader.Region(region: region, queue: queue, head: head, through: through, anchors: digests)
-            )
-        }
-        try self.init(path, regions: regions)
-    }
-
     /// Fast path: loads `object` if it is a valid entry on a line of its own, and returns false otherwise.
     ///
     /// `last`: The region and origin of the previous entry. These names usually repeat, and then need no validation.
@@ -200,6 +172,12 @@ extension StoreLoader {
             else { throw MalformedLine("it is not a valid row of a table") }
             return try add(table: table, key: key, value: value)
         }
+        if case .array(let list)? = members["anchors"], let region = members["region"]?.region {
+            for (position, chain) in try DumpHeader.anchors(in: list, of: region) {
+                begin(region, at: position, chain: chain)
+            }
+            return
+        }
         guard let region = members["region"]?.region, let position = members["position"]?.unsignedValue,
             let time = members["enqueuedAtMs"]?.signedValue
         else { throw MalformedLine("it is neither an entry nor a row") }
@@ -210,6 +188,6 @@ extension StoreLoader {
 }
 
 extension JSON {
-    fileprivate var region: RegionID? { stringValue.flatMap { RegionID(utf8: $0.utf8) } }
+    var region: RegionID? { stringValue.flatMap { RegionID(utf8: $0.utf8) } }
     fileprivate var base64: [UInt8]? { stringValue.flatMap { base64Bytes($0) } }
 }

@@ -4,7 +4,7 @@ import TextFormats
 
 /// Reads the JSON objects of a file or of standard input incrementally, in chunks of up to 256 KiB.
 struct ObjectReader {
-    /// The maximum size of an object in bytes, which is large enough for everything that the tool prints.
+    /// The maximum size of an object in bytes, which is large enough for every entry that the tool prints.
     ///
     /// JSON needs at most six characters for a byte of text (`\u0001`). Hexadecimal and base64 need fewer. The names
     /// and numbers in the same object take far less than 1 MiB.
@@ -26,9 +26,9 @@ struct ObjectReader {
     /// Opens the file at `path`, or standard input where `path` is nil or `-`.
     ///
     /// `areCommands`: Whether each line holds one object, as in a scenario or a dump; see ``ObjectSplitter``.
-    init(_ path: String?, areCommands: Bool = false) throws(Failure) {
+    init(_ path: String?, areCommands: Bool = false, lengthMax: Int = lengthMax) throws(Failure) {
         name = path
-        splitter = ObjectSplitter(lengthMax: Self.lengthMax, areCommands: areCommands)
+        splitter = ObjectSplitter(lengthMax: lengthMax, areCommands: areCommands)
         do throws(SystemError) {
             if let path, path != "-" {
                 file = try File(path, 0)

@@ -82,7 +82,7 @@ extension StoreReader {
 }
 
 extension StoreView {
-    /// The hash chain's digest before the first queued entry and after each lost range, keyed by the next position.
+    /// The hash chain's digest before the first queued entry and after each later gap, keyed by the next position.
     fileprivate func anchors(
         _ region: RegionID,
         _ row: RegionRow,
@@ -101,7 +101,8 @@ extension StoreView {
         }
         for (range, anchor) in noted {
             let behind = range.upperBound &+ 1
-            guard anchors[behind] == nil else { continue }
+            // No entry follows a gap that the head has passed, except for the first one.
+            guard behind >= row.headPosition, anchors[behind] == nil else { continue }
             if anchor != .zero {
                 anchors[behind] = anchor
             } else if behind > row.headPosition,

@@ -1,4 +1,4 @@
-internal import Bytes
+package import Bytes
 private import Platform
 package import RegionFailover
 package import ReplayFormat
@@ -150,7 +150,7 @@ package final class StoreLoader {
     }
 
     /// Sets the digest from which the region's hash chain resumes at `position`, the first one after a gap.
-    func begin(_ region: RegionID, at position: UInt64, chain: Hash128) {
+    package func begin(_ region: RegionID, at position: UInt64, chain: Hash128) {
         queues[region]?.anchors[position] = chain
     }
 

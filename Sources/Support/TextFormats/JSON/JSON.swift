@@ -91,8 +91,11 @@ extension JSON {
     }
 
     /// Parses an object that `ObjectSplitter` has split from an input.
-    package init(_ object: InputObject) throws(JSONError) {
-        var reader = JSONReader(JSONScanner(object.text.span, column: object.column))
+    ///
+    /// `valuesMax`: The limit on the number of values; nil for the default, which suits untrusted input.
+    package init(_ object: InputObject, valuesMax: Int? = nil) throws(JSONError) {
+        let scanner = JSONScanner(object.text.span, column: object.column)
+        var reader = JSONReader(scanner, valuesMax: valuesMax ?? JSONReader.valuesMax)
         self = try reader.document()
     }
 

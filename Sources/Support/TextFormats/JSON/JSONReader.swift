@@ -4,15 +4,19 @@ struct JSONReader: ~Escapable {
 
     /// The maximum nesting depth of arrays and objects.
     private static let depthMax = 64
-    /// The maximum number of values in a document, which bounds memory use.
+    /// The default limit on the number of values in a document, which bounds memory use.
     ///
     /// A parsed value needs far more memory than the two bytes that it can occupy in the text. The largest valid
     /// append, 65,536 writes with all fields, stays below this limit.
-    private static let valuesMax = 1 << 19
+    static let valuesMax = 1 << 19
+    private let valuesMax: Int
     private var values = 0
 
     @_lifetime(copy scanner)
-    init(_ scanner: consuming JSONScanner) { self.scanner = scanner }
+    init(_ scanner: consuming JSONScanner, valuesMax: Int = Self.valuesMax) {
+        self.valuesMax = valuesMax
+        self.scanner = scanner
+    }
 
     /// Parses the text as a single value.
     mutating func document() throws(JSONError) -> JSON {
@@ -24,7 +28,7 @@ struct JSONReader: ~Escapable {
     mutating func value(depth: Int = 0) throws(JSONError) -> JSON {
         guard depth <= Self.depthMax else { throw scanner.error("more than \(Self.depthMax) levels of nesting") }
         values += 1
-        guard values <= Self.valuesMax else { throw scanner.error("more than \(Self.valuesMax) values") }
+        guard values <= valuesMax else { throw scanner.error("more than \(valuesMax) values") }
         scanner.skipSpace()
         switch scanner.next {
         case UInt8(ascii: "{"): return try object(depth: depth)
