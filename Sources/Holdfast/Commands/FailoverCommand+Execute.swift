@@ -18,7 +18,7 @@ extension FailoverCommand {
         version: UInt32 = versionMax
     ) throws(HoldfastError) -> FailoverOutcome {
         if case .configure(let new, let limits, let force, let ifEpoch) = self {
-            return try Self.configure(new, limits, force, ifEpoch, now, &transaction)
+            return try Self.configure(new, limits, force, ifEpoch, now, version, &transaction)
         }
         guard transaction.core.failover != nil else {
             throw HoldfastError(
@@ -174,6 +174,7 @@ extension FailoverCommand {
         _ force: Bool,
         _ ifEpoch: UInt64?,
         _ now: Timestamp,
+        _ version: UInt32,
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> FailoverOutcome {
         guard transaction.core.failover != nil else {
@@ -181,7 +182,7 @@ extension FailoverCommand {
             try transaction.checkShares(new, limits)
             transaction.core.failover = FailoverState(first, stored: nil, time: nil)
             transaction.core.epoch = first.epoch
-            try transaction.reconfigure(new, limits, now: now)
+            try transaction.reconfigure(new, limits, continuesPositions: false, now: now)
             return .events([])
         }
         try transaction.checkEpoch(ifEpoch)
@@ -189,7 +190,7 @@ extension FailoverCommand {
         return try transaction.decide(now: now) { (machine, pending) throws(FailoverError) in
             .events(try machine.configure(new, force: force, ifEpoch: ifEpoch, pending: pending, now: now))
         } then: { (transaction) throws(HoldfastError) in
-            try transaction.reconfigure(new, limits, now: now)
+            try transaction.reconfigure(new, limits, continuesPositions: version >= continuedPositionsVersion, now: now)
         }
     }
 }

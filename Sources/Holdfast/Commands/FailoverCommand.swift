@@ -153,7 +153,7 @@ package enum FailoverCommand: Sendable, Hashable {
     }
 
     /// The newest command version that this build supports.
-    package static let versionMax: UInt32 = 8
+    package static let versionMax: UInt32 = 9
     /// From this version on, an append compares a repeated write with the queued write of the same identity.
     ///
     /// In older versions, the identity alone makes a write a duplicate.
@@ -179,6 +179,8 @@ package enum FailoverCommand: Sendable, Hashable {
     /// From this version on, a region that is stuck at an entry of the write-ahead log is not promoted, and is replaced
     /// as the primary.
     static let stuckVersion: UInt32 = 8
+    /// From this version on, a region that is added again continues above its earlier positions.
+    static let continuedPositionsVersion: UInt32 = 9
 }
 
 /// The outcome of a command: its result, or a rejection that changed nothing.

@@ -25,6 +25,8 @@ extension ReplicatedController {
     /// | 6 | An operator can drop, park and move queued entries |
     /// | 7 | The target of a move records what it has received |
     /// | 7 | Write-ahead replication can be stopped, and records no `replayed` events |
+    /// | 8 | The store records where requeued writes came from, and a move can leave entries behind |
+    /// | 9 | A region that is added again continues above its earlier positions |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an
     ///   error of the proposal, such as `outcomeUnknown`.

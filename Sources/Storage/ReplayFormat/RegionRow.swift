@@ -5,6 +5,8 @@ package import RegionFailover
 package struct RegionRow: Sendable, Hashable {
     /// The number in the names of the queue's tables; it is never reused for another queue.
     package var number: UInt32
+    /// The first position of the queue, which follows those of the region's earlier queues.
+    package var startPosition: UInt64 = 1
     /// The position that the next entry gets.
     package var nextPosition: UInt64 = 1
     /// The cursor: the first position that is still queued, or `nextPosition` if the queue is empty.
@@ -47,7 +49,15 @@ package struct RegionRow: Sendable, Hashable {
         package init() {}
     }
 
-    package init(number: UInt32) { self.number = number }
+    package init(number: UInt32, startPosition: UInt64 = 1) {
+        self.number = number
+        self.startPosition = startPosition
+        nextPosition = startPosition
+        headPosition = startPosition
+    }
+
+    /// The feature bits that a store with this row must have.
+    package var features: UInt64 { startPosition > 1 ? Superblock.startPositionFeature : 0 }
 
     /// Whether accepted = queued + acknowledged + drained + dropped + dead + lost.
     package var isBalanced: Bool {
@@ -69,7 +79,7 @@ package struct RegionRow: Sendable, Hashable {
         static let bytesMax: UInt8 = 16
         static let ageMax: UInt8 = 32
         static let share: UInt8 = 64
-        static let all: UInt8 = 127
+        static let startPosition: UInt8 = 128
     }
 
     /// The row's fields, without the checksum.
@@ -82,8 +92,9 @@ package struct RegionRow: Sendable, Hashable {
         if limits.bytesMax != nil { flags |= Flag.bytesMax }
         if limits.ageMaxMilliseconds != nil { flags |= Flag.ageMax }
         if limits.sharePercent != nil { flags |= Flag.share }
+        if startPosition > 1 { flags |= Flag.startPosition }
         let reasonLength = min(pauseReason.utf8.count, Self.pauseReasonMax)
-        return [UInt8](room: Self.reasonOffset + reasonLength + Row.checksumSize) {
+        return [UInt8](room: Self.reasonOffset + reasonLength + 8 + Row.checksumSize) {
             $0.append(Self.version)
             $0.append(flags)
             $0.append(bigEndian: number)
@@ -112,6 +123,7 @@ package struct RegionRow: Sendable, Hashable {
             $0.append(limits.overflow.rawValue)
             $0.append(bigEndian: UInt16(reasonLength))
             $0.append(copying: pauseReason.utf8.span.extracting(..<reasonLength))
+            if startPosition > 1 { $0.append(bigEndian: startPosition) }
         }
     }
 
@@ -128,7 +140,6 @@ package struct RegionRow: Sendable, Hashable {
         let version = try reader.byte("row version")
         guard version == Self.version else { throw FormatError("region row version \(version) is unknown") }
         let flags = try reader.byte("row flags")
-        guard flags & ~Flag.all == 0 else { throw FormatError("region row flags \(flags) are unknown") }
         number = try reader.number(UInt32.self, "queue number")
         nextPosition = try reader.number(UInt64.self, "next position")
         headPosition = try reader.number(UInt64.self, "head position")
@@ -160,6 +171,12 @@ package struct RegionRow: Sendable, Hashable {
             throw FormatError("a pause reason of \(reasonLength) bytes is too long")
         }
         let reason = try reader.array(reasonLength, "pause reason")
+        if flags & Flag.startPosition != 0 {
+            startPosition = try reader.number(UInt64.self, "start position")
+            guard startPosition > 1, startPosition <= headPosition else {
+                throw FormatError("the start position \(startPosition) does not fit the cursor \(headPosition)")
+            }
+        }
         try reader.end("a region row")
         needsResync = flags & Flag.needsResync != 0
         isPaused = flags & Flag.isPaused != 0

@@ -32,7 +32,7 @@ package enum RowRules {
 
     private static func region(_ fields: [UInt8]) throws(FormatError) {
         guard let row = try? RegionRow(decoding: fields.span) else { return }
-        let reason = fields[RegionRow.reasonOffset...]
+        let reason = fields[RegionRow.reasonOffset...].dropLast(row.startPosition > 1 ? 8 : 0)
         // A truncated pause reason may end inside a UTF-8 character, so it would not re-encode to the same bytes.
         // Compare only the fields before it, with a placeholder of the same length, and validate the text separately.
         var written = row

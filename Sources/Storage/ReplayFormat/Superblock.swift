@@ -50,8 +50,11 @@ package struct Superblock: Sendable, Hashable {
     package static let awaitedPrimaryFeature: UInt64 = 16
     /// The feature bit of a store in which a move left gaps: older programs would report their rows as damage.
     package static let movedGapFeature: UInt64 = 32
+    /// The feature bit of a store in which a queue starts above position 1: older programs cannot decode its row.
+    package static let startPositionFeature: UInt64 = 64
     package static let knownIncompatibleFeatures =
         journalFeature | leaseFeature | walFeature | removalFeature | awaitedPrimaryFeature | movedGapFeature
+        | startPositionFeature
     package static let knownReadCompatibleFeatures: UInt64 = 0
 
     package init(store: StoreID, created: Timestamp) {

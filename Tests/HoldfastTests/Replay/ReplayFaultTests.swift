@@ -293,7 +293,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
                 try await controller.append((1...3).map { write($0) }, to: region)
                 try await until { try await queue(controller).entries == 0 }
             }
-            #expect(received.all.map(\.position) == [1, 2, 3, 1, 2, 3, 1, 2, 3, 1, 2, 3])
+            #expect(received.all.map(\.position) == Array(1...12))
             #expect(service.status(of: region)?.redeliveries == 0)
         }
         await controller.close()
@@ -329,7 +329,7 @@ private func queue(_ controller: RegionFailoverController) async throws -> Queue
             try await time.advance { try await queue(controller).entries == 0 }
             #expect(service.status(of: region)?.redeliveries == before)
         }
-        #expect(received.all.map(\.position) == [1, 2, 3, 4, 5, 1, 2, 3, 4, 5])
+        #expect(received.all.map(\.position) == [1, 2, 3, 4, 5, 7, 8, 9, 10, 11])
         #expect(attempts.withLock { $0.last } == 1)
         await controller.close()
     }

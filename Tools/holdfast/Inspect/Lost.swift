@@ -40,6 +40,8 @@ struct Lost: ParsableCommand {
         var damaged: (count: UInt64, first: String)?
         try reader.ledger(of: region) { item in
             switch item.row {
+            // Such a row only records the last position of a removed region.
+            case .success(let (_, row)) where row.reason == .removed && row.entries == 0: break
             case .success(let (place, row)): try printer.row(fields(place, row))
             case .failure(let error): damaged = ((damaged?.count ?? 0) + 1, damaged?.first ?? error.description)
             }

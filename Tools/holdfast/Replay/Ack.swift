@@ -9,8 +9,8 @@ struct Ack: AsyncParsableCommand {
         discussion: """
             The change is durable when the command ends. Acknowledging a position again changes nothing.
 
-            After a region was removed and added again, or a store was rolled back, a position can hold another write \
-            than the one that you read. With --identity, the command then changes nothing.
+            After a store was restored or rolled back, a position can hold another write than the one that you \
+            read. With --identity, the command then changes nothing.
 
             Example:
               holdfast ack ./store --region eu-west-1 --through 256

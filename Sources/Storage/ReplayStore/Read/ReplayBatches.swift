@@ -227,7 +227,7 @@ extension ReplayStore {
     ) async throws(HoldfastError) -> Head {
         var last: (queue: UInt32, position: UInt64)?
         sent.beginRead()
-        defer { sent.endRead(of: region, last) }
+        defer { sent.endRead(last) }
         while true {
             let head: Head
             if let position {

@@ -1,5 +1,4 @@
 internal import Platform
-package import RegionFailover
 
 /// Tracks how far each queue has been handed out, so that a removal can say which entries may still arrive.
 ///
@@ -7,8 +6,8 @@ package import RegionFailover
 /// out, or whose acknowledgement was lost in a crash.
 package final class SentPositions: Sendable {
     private struct State {
-        /// The last position of each queue that this process has returned to a consumer, and the queue's region.
-        var read: [UInt32: (through: UInt64, region: RegionID)] = [:]
+        /// The last position of each queue that this process has returned to a consumer.
+        var read: [UInt32: UInt64] = [:]
         /// The last position of each queue that a move has announced.
         var moved: [UInt32: UInt64] = [:]
         var runningReads = 0
@@ -22,12 +21,12 @@ package final class SentPositions: Sendable {
 
     package func beginRead() { state.withLock { $0.runningReads += 1 } }
 
-    /// Ends a read that has returned the entries of a region's queue up to a position; nil if it returned none.
-    package func endRead(of region: RegionID, _ last: (queue: UInt32, position: UInt64)?) {
+    /// Ends a read that has returned the entries of a queue up to a position; nil if it returned none.
+    package func endRead(_ last: (queue: UInt32, position: UInt64)?) {
         state.withLock { state in
             state.runningReads -= 1
-            guard let last, last.position > state.read[last.queue]?.through ?? 0 else { return }
-            state.read[last.queue] = (last.position, region)
+            guard let last, last.position > state.read[last.queue] ?? 0 else { return }
+            state.read[last.queue] = last.position
         }
     }
 
@@ -39,18 +38,10 @@ package final class SentPositions: Sendable {
     /// A position beyond which no move has copied an entry of the queue since the opening.
     package func moved(from queue: UInt32) -> UInt64 { state.withLock { $0.moved[queue] ?? 0 } }
 
-    /// The last positions that this process has returned from a region's `queue`, and from its earlier queues.
-    package func read(from queue: UInt32, of region: RegionID) -> (current: UInt64, earlier: UInt64) {
-        state.withLock { state in
-            let earlier = state.read.filter { $0.key != queue && $0.value.region == region }
-            return (state.read[queue]?.through ?? 0, earlier.map(\.value.through).max() ?? 0)
-        }
-    }
-
     /// A position beyond which no read that began before this call has returned an entry of the queue.
     package func through(of queue: UInt32) async -> UInt64 {
         for _ in 0..<100 {
-            if let last = state.withLock({ $0.runningReads == 0 ? $0.read[queue]?.through ?? 0 : nil }) {
+            if let last = state.withLock({ $0.runningReads == 0 ? $0.read[queue] ?? 0 : nil }) {
                 return max(last, ends[queue] ?? 0)
             }
             try? await Task.sleep(for: .milliseconds(1))

@@ -26,6 +26,8 @@ extension StoreView {
         -> (fate: WriteFate, lost: LostRow?)
     {
         guard position < row.nextPosition else { return (.neverQueued, nil) }
+        // The records of the region's earlier queues were removed with them.
+        guard position >= row.startPosition else { return (.uncertain, nil) }
         if try self.row(Key.number(position), in: .dead(row.number)) != nil { return (.deadLetter, nil) }
         let log = retainedChanges().departures[row.number] ?? DepartureLog()
         let logged = log.reason(at: position).map(WriteFate.init)

@@ -1,3 +1,4 @@
+private import Bytes
 package import RegionFailover
 package import ReplayFormat
 
@@ -23,24 +24,54 @@ extension StoreTransaction {
     /// Adds and removes queues for a new configuration.
     ///
     /// The queue of a removed region is removed with all of its entries.
+    ///
+    /// `continuesPositions`: Whether a region that is added again continues above the positions of its earlier queues,
+    /// so that a late acknowledgement cannot refer to a new entry.
     package mutating func reconfigure(
         _ new: FailoverConfiguration,
         _ limits: QueueLimits?,
+        continuesPositions: Bool,
         now: Timestamp
     ) throws(HoldfastError) {
         core.historyCapacity = new.historyCapacity
         let wanted = Set(new.regions)
-        for region in regions where !wanted.contains(region) { try removeRegion(region, now: now) }
+        for region in regions where !wanted.contains(region) {
+            let queue = try queue(region)
+            try removeRegion(region, now: now)
+            if continuesPositions { try recordEnd(of: queue, now: now) }
+        }
         if let limits {
             let all = regions.map { ($0, limits) }
             try setLimits([RegionID: QueueLimits](uniqueKeysWithValues: all))
         }
         for region in new.regions where !regions.contains(region) {
-            try addRegion(region, limits: limits ?? .unlimited)
+            let start = continuesPositions ? try lastRecordedPosition(of: region) &+ 1 : 1
+            try addRegion(region, limits: limits ?? .unlimited, startPosition: max(1, start))
             // The region must not become the primary until its database has reported its position in the log.
             if core.superblock.hasWAL { _ = try markResync(try queue(region), now: now) }
         }
         try trimHistory()
+    }
+
+    /// Makes sure that a row of `lost`, if necessary one without entries, has the last position of a removed queue.
+    private mutating func recordEnd(of queue: QueueState, now: Timestamp) throws(HoldfastError) {
+        let last = queue.row.nextPosition - 1
+        guard try lastRecordedPosition(of: queue.region) < last else { return }
+        let row = LostRow(reason: .removed, at: now, entries: 0, rawBytes: 0, anchor: .zero)
+        try put(row.encoded(), key: Key.lost(queue.region, queue: queue.row.number, first: last, last: last), in: .lost)
+    }
+
+    /// The highest position that the table `lost` has for any queue of a region; 0 if it has none.
+    private func lastRecordedPosition(of region: RegionID) throws(HoldfastError) -> UInt64 {
+        let prefix = Key.region(region) + [0]
+        var last: UInt64 = 0
+        try scan(.lost, from: prefix) { (key, _) throws(HoldfastError) in
+            guard key.starts(with: prefix) else { return false }
+            // The key alone is enough, so a damaged value does not keep the region from being added.
+            last = max(last, (try? LostKey(decoding: key.span))?.last ?? 0)
+            return true
+        }
+        return last
     }
 
     /// Pauses the replay to a region.

@@ -276,15 +276,18 @@ package struct StoreTransaction: RowReader, ~Copyable {
     /// Adds a queue for a region that has none.
     ///
     /// Throws if the regions' reserved shares of the total limit would add up to more than 100 %.
-    package mutating func addRegion(_ region: RegionID, limits: QueueLimits) throws(HoldfastError) {
+    package mutating func addRegion(_ region: RegionID, limits: QueueLimits, startPosition: UInt64 = 1)
+        throws(HoldfastError)
+    {
         precondition(core.queues[region] == nil, "region '\(region)' has a queue already")
         try QueueLimits.checkShares(core.queues.mapValues(\.row.limits).merging([region: limits]) { $1 })
         let number = core.superblock.nextQueue
         guard number < .max else { throw HoldfastError(code: .full, message: "Every queue number has been used.") }
         core.superblock.nextQueue = number + 1
-        core.superblockChanged = true
-        var row = RegionRow(number: number)
+        var row = RegionRow(number: number, startPosition: startPosition)
         row.limits = limits
+        core.superblock.incompatibleFeatures |= row.features
+        core.superblockChanged = true
         let queue = QueueState(region, row)
         core.queues[region] = queue
         change(queue)

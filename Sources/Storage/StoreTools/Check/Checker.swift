@@ -212,9 +212,10 @@ struct Checker {
                 + "but the region's row counts \(row.counters.dropped) and \(row.counters.lost)."
             note("ledger", .lost, message, region: region)
         }
-        if row.nextPosition &- 1 != row.counters.accepted &+ row.counters.retried {
+        let used = row.nextPosition &- row.startPosition
+        if used != row.counters.accepted &+ row.counters.retried {
             let message =
-                "Region '\(region)' has used \(row.nextPosition &- 1) positions, for \(row.counters.accepted) accepted "
+                "Region '\(region)' has used \(used) positions, for \(row.counters.accepted) accepted "
                 + "entries and \(row.counters.retried) retried dead letters."
             note("positions", .regions, message, region: region)
         }

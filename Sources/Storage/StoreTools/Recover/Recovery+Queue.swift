@@ -137,8 +137,8 @@ extension Recovery {
         row.counters.dropped = sum([.dropped, .expired, .discarded, .deleted])
         row.counters.lost = sum([.damaged, .missing])
         row.counters.dead = result.dead
-        row.counters.retried = min(row.counters.retried, row.nextPosition - 1)
-        row.counters.accepted = row.nextPosition - 1 - row.counters.retried
+        row.counters.retried = min(row.counters.retried, row.nextPosition - row.startPosition)
+        row.counters.accepted = row.nextPosition - row.startPosition - row.counters.retried
         let counters = row.counters
         let departures = [counters.acknowledged, counters.drained, counters.dropped, counters.dead, counters.lost]
         let accounted = departures.reduce(row.entries, &+)
@@ -153,8 +153,8 @@ extension Recovery {
         } else if accounted < counters.accepted {
             let missing = counters.accepted - accounted
             if isRowKnown {
-                let last = max(1, row.headPosition - 1)
-                let key = Key.lost(region, queue: row.number, first: 1, last: last)
+                let last = max(row.startPosition, row.headPosition - 1)
+                let key = Key.lost(region, queue: row.number, first: row.startPosition, last: last)
                 var lost = ledger[key] ?? LostRow(reason: .missing, at: now, entries: 0, rawBytes: 0, anchor: .zero)
                 lost.entries &+= missing
                 ledger[key] = lost

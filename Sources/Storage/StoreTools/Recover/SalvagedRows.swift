@@ -131,6 +131,7 @@ struct SalvagedRows {
         let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
         new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
         for found in lost.values { new.incompatibleFeatures |= found.row.features }
+        for row in regions.values { new.incompatibleFeatures |= row.features }
         return new
     }
 
