@@ -27,6 +27,7 @@ extension ControlTarget {
         let (version, context) = (commandVersion, FailoverCommand.Context(ifEpoch: ifEpoch))
         guard version >= (requeue.receipt == nil ? FailoverCommand.requeueVersion : FailoverCommand.receiptVersion)
         else { return try await append(writes, new: [], to: regions, ifEpoch, 0) }
+        let requeue = version < FailoverCommand.provenanceTimeVersion ? requeue.withoutTimes : requeue
         let outcome = try await perform(appending: writes, to: regions) { frames in
             guard version < FailoverCommand.requeueVersion, let receipt = requeue.receipt else {
                 return FailoverCommand.appendRequeued(regions, frames, requeue).with(context)

@@ -181,6 +181,8 @@ package enum FailoverCommand: Sendable, Hashable {
     static let stuckVersion: UInt32 = 8
     /// From this version on, a region that is added again continues above its earlier positions.
     static let continuedPositionsVersion: UInt32 = 9
+    /// From this version on, the provenance of an old write includes the time of its acceptance.
+    static let provenanceTimeVersion: UInt32 = 9
 }
 
 /// The outcome of a command: its result, or a rejection that changed nothing.

@@ -52,7 +52,7 @@ extension Requeue {
             let start = source.start
             return [
                 "store": start.store?.description, "queue": start.queue, "position": start.position,
-                "isFirst": start.isFirst, "count": source.count,
+                "isFirst": start.isFirst, "timeMs": start.time, "count": source.count,
             ]
         }
     }
@@ -78,7 +78,8 @@ extension Requeue {
                 store: store,
                 queue: try source.required("queue"),
                 position: try source.required("position"),
-                isFirst: try source.required("isFirst")
+                isFirst: try source.required("isFirst"),
+                time: try source.optional("timeMs")
             )
             sources.append(Source(start, count: try source.required("count")))
         }

@@ -104,3 +104,10 @@ extension OutputSpan<UInt8> {
         append(UInt8(truncatingIfNeeded: rest))
     }
 }
+
+/// Maps the two's complement differences 0, -1, 1, -2 to 0, 1, 2, 3, so that small ones have short varints.
+func zigzag(_ step: UInt64) -> UInt64 { step &<< 1 ^ UInt64(bitPattern: Int64(bitPattern: step) >> 63) }
+
+func unzigzag(_ value: UInt64) -> Int64 {
+    Int64(bitPattern: value >> 1) ^ -Int64(bitPattern: value & 1)
+}

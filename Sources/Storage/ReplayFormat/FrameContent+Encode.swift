@@ -126,6 +126,4 @@ extension OutputSpan<UInt8> {
         let bits = Bitmap.pack(flags)
         append(copying: bits.span)
     }
-
-    private func zigzag(_ step: UInt64) -> UInt64 { step &<< 1 ^ UInt64(bitPattern: Int64(bitPattern: step) >> 63) }
 }

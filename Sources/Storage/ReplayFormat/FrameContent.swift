@@ -126,10 +126,6 @@ package enum FrameContent {
         try reader.skip(places.size, field)
         return places
     }
-
-    private static func unzigzag(_ value: UInt64) -> Int64 {
-        Int64(bitPattern: value >> 1) ^ -Int64(bitPattern: value & 1)
-    }
 }
 
 /// One bit for each entry; the first is the lowest bit of the first byte.

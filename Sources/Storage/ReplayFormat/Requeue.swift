@@ -1,8 +1,9 @@
 private import Bytes
+private import RegionFailover
 
 /// What an append says about writes that have been in a queue before.
 package struct Requeue: Sendable, Hashable {
-    /// Consecutive writes of the append that had consecutive positions before.
+    /// Consecutive writes of the append that had consecutive positions before, and were accepted at the same time.
     package struct Source: Sendable, Hashable {
         package var start: Provenance
         package var count: UInt32
@@ -22,6 +23,16 @@ package struct Requeue: Sendable, Hashable {
     /// The provenance of each write, for as many as it is known.
     package var provenances: some Sequence<Provenance> {
         sources.lazy.flatMap { source in (0..<UInt64(source.count)).lazy.map(source.start.advanced) }
+    }
+
+    /// The same without times, which replicas below command version 9 cannot decode.
+    package var withoutTimes: Self {
+        var merged: [Source] = []
+        for var provenance in provenances {
+            provenance.time = nil
+            merged.extend(by: provenance)
+        }
+        return Self(receipt: receipt, sources: merged)
     }
 
     package func encoded() -> [UInt8] {

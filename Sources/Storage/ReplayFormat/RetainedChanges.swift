@@ -31,7 +31,7 @@ package struct RetainedChanges: Sendable, Hashable {
     package var departures: [UInt32: DepartureLog] = [:]
     /// The receipts of the last moves into this store's queues, oldest first; stored in a row of its own.
     package private(set) var moves: [MoveReceipt] = []
-    /// The entries that were queued again; stored in a row of its own.
+    /// The rows that record which entries were queued again; only a copy of the store loads them, as they can be large.
     package var requeues = RequeueLog()
 
     package init() {}
@@ -39,7 +39,7 @@ package struct RetainedChanges: Sendable, Hashable {
     /// The rows of the superblock that store this value, without empty ones.
     package var rows: [(key: [UInt8], fields: [UInt8])] {
         historyRows + departures.map { (key: DepartureLog.key(queue: $0.key), fields: $0.value.encoded()) }
-            + [(key: RequeueLog.key, fields: requeues.encoded())].filter { !$0.fields.isEmpty }
+            + requeues.rows
     }
 
     /// The superblock rows that store this value, except those of ``departures`` and ``requeues``, which can be large.
@@ -81,6 +81,9 @@ package struct RetainedChanges: Sendable, Hashable {
         removals.map(\.intent).filter { $0.action == .move && $0.queue == queue }
     }
 
+    /// When the store was last restored from a source that may have lacked writes; nil if it never was.
+    package var lastRestore: Timestamp? { restores.last { !$0.isMigration }?.at }
+
     /// Records a restore, and evicts the oldest one if there are too many.
     package mutating func add(_ restore: RestoreRecord) {
         restores = (restores + [restore]).suffix(RestoreRecord.countMax)
@@ -99,10 +102,7 @@ package struct RetainedChanges: Sendable, Hashable {
         case MoveReceipt.key:
             var reader = ByteReader(fields)
             while reader.remaining > 0 { add(try MoveReceipt(&reader)) }
-        case RequeueLog.key:
-            // Only a recovery finds several versions. It cannot tell which is the newest, so it keeps no valid trace.
-            let found = try RequeueLog(decoding: fields)
-            if requeues.trace == nil { requeues = found } else if found != requeues { requeues.trace = .max }
+        case _ where RequeueLog.has(key: key): requeues.add(fields.array, key: key)
         case RestoreRecord.key:
             // The row never changes in the life of a store, so all its versions are equal.
             var reader = ByteReader(fields)

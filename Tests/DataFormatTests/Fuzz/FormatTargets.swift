@@ -62,7 +62,7 @@ enum FormatTargets {
     static let all: [FuzzTarget] = [
         frame, block, zstd, row("regions", regionRow), row("seen", seenRow), row("dead", deadRow), row("lost", lostRow),
         row("controller", controllerRow), row("history", historyRow), row("dictionaries", dictionaryRow),
-        row("superblock", superblockRow), retainedChanges,
+        row("superblock", superblockRow), retainedChanges, requeues,
     ]
 
     // MARK: Blocks
@@ -265,12 +265,7 @@ enum FormatTargets {
                 try Fixture(name: name).copy(to: directory.appending(name))
                 var kept = try StoreReader.open(directory.appending(name)).withSnapshot { $0.retainedChanges() }
                 kept.add(MoveReceipt(queue: 1, source: "a", through: 2))
-                kept.requeues.add(
-                    7,
-                    of: 1,
-                    from: Provenance(store: StoreID(high: 1, low: 2), queue: 2, position: 3, isFirst: true)
-                )
-                kept.requeues.trace = 1
+                kept.markedByMove = [1, 2]
                 return kept.rows.map { [UInt8($0.key.count)] + $0.key + $0.fields }
             }
         },
@@ -282,9 +277,36 @@ enum FormatTargets {
             for row in kept.rows { _ = try again.merge(row: row.key, row.fields.span) }
             try same(again.moves, kept.moves)
             try same(again.departures, kept.departures)
-            try same(again.requeues, kept.requeues)
+            try same(again.markedByMove, kept.markedByMove)
             try same(again.restores, kept.restores)
             try same(again.removals.map(\.intent.positions), kept.removals.map(\.intent.positions))
+            return true
+        }
+    )
+
+    /// The rows that record requeued entries; an input without a key is the single row of release 1.1.0.
+    private static let requeues = FuzzTarget(
+        name: "requeues",
+        allowance: 1 << 20,
+        seeds: {
+            let directory = try TemporaryDirectory()
+            return try ["requeued", "readded"].flatMap { name -> [[UInt8]] in
+                try Fixture(name: name).copy(to: directory.appending(name))
+                let reader = try StoreReader.open(directory.appending(name))
+                return try reader.withSnapshot { (view) throws(HoldfastError) in try view.requeueLog().rows }.map {
+                    $0.key.starts(with: RequeueRow.keyPrefix)
+                        ? [UInt8($0.key.count)] + $0.key + $0.fields
+                        : [0] + [UInt8](bigEndian: 1 as UInt64) + $0.fields.dropFirst(8)
+                }
+            }
+        },
+        decode: { input in
+            guard let length = input.first.map(Int.init), length < input.count else { return false }
+            let (key, fields) = (Array(input[1..<(length + 1)]), Array(input[(length + 1)...]))
+            guard !key.isEmpty else { return (try? RequeueLog.runs(inSingleRow: fields.span, trace: 1)) != nil }
+            guard let row = try? RequeueRow(key: key, decoding: fields.span) else { return false }
+            let again = row.encoded()
+            try same(try RequeueRow(key: row.key, decoding: again.span), row)
             return true
         }
     )

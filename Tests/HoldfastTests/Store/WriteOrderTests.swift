@@ -12,6 +12,8 @@ private struct Held {
     var identity: WriteIdentity
     var position: UInt64 = 0
     var time: Int64 = 0
+    /// What the store has recorded if the write was queued again.
+    var earlier: Provenance?
 }
 
 /// The part of a store that the order of writes depends on.
@@ -25,28 +27,42 @@ private struct StoreModel {
     let id: StoreID
     let skew: Int64
     var queues = [Queue(), Queue()]
-    var log = RequeueLog()
 
     func age(of write: Held, in queue: Int) -> WriteAge {
-        let time = Timestamp(milliseconds: write.time)
-        return WriteAge(write.identity, at: write.position, of: UInt32(queue), time: time, log)
+        var content = OutstandingWrite(origin: write.identity.origin, incarnation: 1, sequence: 0, key: "", value: "")
+        content.sequence = write.identity.sequence
+        let entry = QueueEntry(
+            position: write.position,
+            enqueuedAt: Timestamp(milliseconds: write.time),
+            write: content
+        )
+        return WriteAge(entry, in: UInt32(queue + 1), from: write.earlier, hasOrderedTimes: true)
     }
 
-    mutating func append(_ write: Held, to queue: Int, now: Int64) {
+    mutating func append(_ write: Held, to queue: Int, from earlier: Provenance? = nil, now: Int64) {
         var write = write
+        write.earlier = earlier
         (write.position, write.time) = (queues[queue].end, now + skew)
         queues[queue].entries.append(write)
         queues[queue].end += 1
     }
 
     /// Does what a store does when it finds that an earlier release has queued writes again.
-    mutating func distrustLog() {
-        let rows = queues.enumerated().map { number, queue in
-            var row = RegionRow(number: UInt32(number))
-            row.nextPosition = queue.end
-            return row
+    mutating func distrustLog() { changeAll { $0.earlier = .unknown(at: $0.position) } }
+
+    /// Does what a store does when a move brings a write from a store that may have been rolled back.
+    mutating func noteArrival(from source: Provenance) {
+        changeAll { write in
+            guard source.store != nil, let earlier = write.earlier, earlier.isInQueue(of: source) else { return }
+            if earlier.position > source.position { write.earlier?.isFirst = false }
         }
-        _ = log.reconcile(with: (log.trace ?? 0) + 1, rows)
+    }
+
+    private mutating func changeAll(_ change: (inout Held) -> Void) {
+        for queue in queues.indices {
+            for index in queues[queue].entries.indices { change(&queues[queue].entries[index]) }
+            for index in queues[queue].dead.indices { change(&queues[queue].dead[index]) }
+        }
     }
 }
 
@@ -114,9 +130,7 @@ private struct History {
         // The operator sometimes uses --force, which must not mislead later decisions.
         guard answer == .older || pick(3) == 0 else { return }
         stores[store].queues[queue].dead.remove(at: index)
-        let end = stores[store].queues[queue].end
-        stores[store].log.add(end, of: UInt32(queue), from: age.place)
-        stores[store].append(letter, to: queue, now: now)
+        stores[store].append(letter, to: queue, from: letter.earlier ?? age.place, now: now)
     }
 
     private mutating func move(from source: Int, of store: Int, to target: Int, of other: Int) {
@@ -128,11 +142,9 @@ private struct History {
             let answer = decide(entry, name.map(age.leaving) ?? age, rivals, in: target, of: other)
             guard answer == .older || pick(3) == 0 else { continue }
             stores[store].queues[source].entries.removeAll { $0.position == entry.position }
-            let end = stores[other].queues[target].end
-            let place = age.provenance(movedFrom: entry.position, of: UInt32(source), in: name)
-            stores[other].log.noteArrival(from: place)
-            stores[other].log.add(end, of: UInt32(target), from: place)
-            stores[other].append(entry, to: target, now: now)
+            let place = age.provenance(movedFrom: entry.position, of: UInt32(source + 1), in: name)
+            stores[other].noteArrival(from: place)
+            stores[other].append(entry, to: target, from: place, now: now)
         }
     }
 }
@@ -149,21 +161,5 @@ private struct History {
         }
         #expect(counts[.newer, default: 0] > 1000 && counts[.older, default: 0] > 1000, "\(counts)")
         #expect(counts[.newer, default: 0] + counts[.older, default: 0] > counts[.unknown, default: 0], "\(counts)")
-    }
-
-    @Test("a log with too many runs forgets where entries came from, but not that they were queued again")
-    func overflow() throws {
-        var log = RequeueLog()
-        let positions = (1...UInt64(3 * RequeueLog.runsMax)).map { 2 * $0 }
-        for position in positions {
-            log.add(position, of: 1, from: Provenance(queue: 2, position: position, isFirst: true))
-        }
-        log.trace = 1
-        let fields = log.encoded()
-        let stored = try RequeueLog(decoding: fields.span)
-        #expect(stored == log && fields.count <= 8 + 33 * RequeueLog.runsMax)
-        #expect(positions.allSatisfy { stored.provenance(at: $0, of: 1) != nil })
-        #expect(stored.provenance(at: 2, of: 1) == Provenance(queue: 1, position: 2, isFirst: false))
-        #expect(stored.provenance(at: positions[positions.count - 1], of: 1)?.queue == 2)
     }
 }

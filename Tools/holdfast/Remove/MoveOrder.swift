@@ -36,7 +36,7 @@ struct MoveOrder {
         guard let identity else { return }
         sharedIdentities.insert(IdentityRange(identity))
         shared.look(for: key)
-        shared.note(key, age(of: entry))
+        shared.note(key, source.age(of: entry))
         lastShared[key] = entry.position
     }
 
@@ -57,7 +57,7 @@ struct MoveOrder {
     func order(to entry: QueueEntry) -> WriteOrder {
         let key = entry.write.key
         guard foreign.isLooking(for: key) || lastShared[key] != nil else { return .older }
-        let own = age(of: entry)
+        let own = source.age(of: entry)
         let travelled = sourceStore.map(own.leaving) ?? own
         var order = foreign.order(key, to: travelled)
         for (end, writes) in moved where end < entry.position { order = max(order, writes.order(key, to: travelled)) }
@@ -66,10 +66,6 @@ struct MoveOrder {
 
     /// The provenance that the target records for an entry.
     func provenance(of entry: QueueEntry) -> Provenance {
-        age(of: entry).provenance(movedFrom: entry.position, of: sourceQueue, in: sourceStore)
-    }
-
-    private func age(of entry: QueueEntry) -> WriteAge {
-        source.age(of: entry.write, at: entry.position, enqueuedAt: entry.enqueuedAt)
+        source.age(of: entry).provenance(movedFrom: entry.position, of: sourceQueue, in: sourceStore)
     }
 }

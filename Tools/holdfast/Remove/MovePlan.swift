@@ -154,13 +154,13 @@ struct MovePlan {
         }
         order.finishSource()
         try targetScan.forEach(in: target, EntrySelection(), reports: false) { entry in
-            noteHeld(entry.write, ages.age(of: entry.write, at: entry.position, enqueuedAt: entry.enqueuedAt))
+            noteHeld(entry.write, ages.age(of: entry))
             return true
         }
         try there.eachDeadLetter(target.region) { letter in
             // The ages do not cover a write that has arrived since, but the move then warns of another writer.
             guard letter.position < target.end else { return false }
-            noteHeld(letter.write, ages.age(of: letter.write, at: letter.position, enqueuedAt: letter.enqueuedAt))
+            noteHeld(letter.write, ages.age(of: letter.entry))
             return true
         }
         held.normalize()

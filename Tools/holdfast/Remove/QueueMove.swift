@@ -115,14 +115,15 @@ final class QueueMove {
         // A replica's files can still have entries that were dropped a moment ago.
         _ = try await from.answer(ControlMessage("look"))
         (removedByOthers, isBatchOutdated) = (try await countRemovedByOthers(), false)
-        var (scan, entries, bytes, sources) = (plan.scan, [QueueEntry](), 0, [Requeue.Source]())
+        var (scan, entries, bytes, ranges) = (plan.scan, [QueueEntry](), 0, [ClosedRange<UInt64>]())
         try scan.forEach(in: plan.source, rest, reports: false) { entry in
             guard !plan.staying.contains(entry.position) else { return true }
             entries.append(entry)
-            sources.extend(by: plan.order.provenance(of: entry))
+            // If entries stay, the removal lists the positions of the others.
+            if !plan.staying.isEmpty { ranges.extend(by: entry.position) }
             bytes += entry.write.rawBytes
             return entries.count < Self.batchEntriesMax && bytes < Self.batchBytesMax
-                && sources.count < RemovalStep.rangesMax && entry.position != plan.identities.receivedThrough
+                && ranges.count < RemovalStep.rangesMax && entry.position != plan.identities.receivedThrough
         }
         try scan.checkDamage(others: "unchanged")
         return entries

@@ -13,23 +13,26 @@ package struct HeldWrite: Sendable {
 /// Determines the ages of the entries and dead letters that one queue had at the time of a read.
 package struct QueueAges: Sendable {
     private let queue: UInt32
-    private let log: RequeueLog
+    private let runs: [RequeueRun]
     private let hasOrderedTimes: Bool
 
-    package init(_ view: borrowing StoreView, queue: UInt32) throws(HoldfastError) {
-        let (kept, rows) = (view.retainedChanges(), try view.regionRows().map(\.1))
-        var log = kept.requeues
-        _ = log.reconcile(with: kept.requeueTrace(rows), rows)
-        (self.queue, self.log, hasOrderedTimes) = (queue, log, view.superblock.clock?.isSetBack != true)
+    /// `positions`: Those that the caller will ask for.
+    package init(_ view: borrowing StoreView, queue: UInt32, positions: ClosedRange<UInt64> = 1...UInt64.max)
+        throws(HoldfastError)
+    {
+        self.queue = queue
+        runs = try view.requeueRuns(of: queue, covering: positions, view.retainedChanges())
+        hasOrderedTimes = view.superblock.clock?.isSetBack != true
     }
 
-    package func age(of write: OutstandingWrite, at position: UInt64, enqueuedAt: Timestamp) -> WriteAge {
-        WriteAge(write.identity, at: position, of: queue, time: hasOrderedTimes ? enqueuedAt : nil, log)
+    package func age(of entry: QueueEntry) -> WriteAge {
+        WriteAge(entry, in: queue, from: runs.provenance(at: entry.position), hasOrderedTimes: hasOrderedTimes)
     }
+}
 
-    fileprivate func held(_ write: OutstandingWrite, at position: UInt64, enqueuedAt: Timestamp) -> HeldWrite {
-        HeldWrite(position: position, key: write.key, age: age(of: write, at: position, enqueuedAt: enqueuedAt))
-    }
+extension DeadLetter {
+    /// The entry that became this dead letter.
+    package var entry: QueueEntry { QueueEntry(position: position, enqueuedAt: enqueuedAt, write: write) }
 }
 
 extension QueueEntry {
@@ -68,11 +71,17 @@ extension StoreReading {
         var (newer, findings) = (NewerWrites(), OrderFindings())
         try await eachLetter(of: region, selection) { newer.look(for: $0.key) }
         guard newer.hasKeys else { return findings }
+        var earlierLetters = newer
         try await eachQueued(for: region) { newer.note($0.key, $0.age) }
+        let restoredAt = try await read { $0.retainedChanges().lastRestore }
         try await eachLetter(of: region, selection) { letter in
-            findings.add(newer.order(letter.key, to: letter.age), for: letter.key, at: letter.position)
+            let queued = newer.order(letter.key, to: letter.age)
+            if queued != .older { findings.queuedKey = findings.queuedKey ?? letter.key }
             // A write that was retried and rejected again comes after the newer dead letters of its key.
-            newer.note(letter.key, letter.age)
+            let order = max(queued, earlierLetters.order(letter.key, to: letter.age))
+            findings.add(order, for: letter.key, at: letter.position)
+            earlierLetters.note(letter.key, letter.age)
+            if let restoredAt, letter.age.mayPredate(restoredAt) { findings.predatesRestore = true }
         }
         return findings
     }
@@ -82,15 +91,11 @@ extension StoreReading {
         _ selection: DeadLetterSelection,
         _ body: (HeldWrite) -> Void
     ) async throws(HoldfastError) {
-        try await inSteps(body) { (view, start, step) throws(HoldfastError) in
-            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            let ages = try QueueAges(view, queue: row.number)
+        try await inSteps(of: region, body) { (view, _, start, step) throws(HoldfastError) in
             try view.deadLetters(of: region, from: start) { (letter) throws(HoldfastError) in
                 guard step.bytes < view.readBytes else { return step.stop(at: letter.position) }
                 step.bytes += letter.write.rawBytes
-                if selection.matches(letter.position, letter.write) {
-                    step.writes.append(ages.held(letter.write, at: letter.position, enqueuedAt: letter.enqueuedAt))
-                }
+                if selection.matches(letter.position, letter.write) { step.add(letter.entry) }
                 return true
             }
         }
@@ -99,16 +104,14 @@ extension StoreReading {
     /// Calls `body` with each queued write, except for those in damaged blocks.
     package func eachQueued(for region: RegionID, _ body: (HeldWrite) -> Void) async throws(HoldfastError) {
         let codec = codec
-        try await inSteps(body) { (view, start, step) throws(HoldfastError) in
-            guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
-            let ages = try QueueAges(view, queue: row.number)
+        try await inSteps(of: region, body) { (view, row, start, step) throws(HoldfastError) in
             let first = try view.blockStart(of: row.number, at: start)
             let head = max(row.headPosition, start)
             try view.forEachBlock(of: row.number, from: first) { (block) throws(HoldfastError) in
                 guard step.bytes < view.readBytes else { return step.stop(at: try block.position()) }
                 step.bytes += Int(block.storedBytes)
                 for entry in (try? block.verified().entries(codec)) ?? [] where entry.position >= head {
-                    step.writes.append(ages.held(entry.write, at: entry.position, enqueuedAt: entry.enqueuedAt))
+                    step.add(entry)
                 }
                 return true
             }
@@ -118,28 +121,41 @@ extension StoreReading {
     /// Calls `read` in a series of short transactions, each resuming where the last one stopped, and passes the writes
     /// that it collects to `body`.
     private func inSteps(
+        of region: RegionID,
         _ body: (HeldWrite) -> Void,
-        _ read: @escaping @Sendable (borrowing StoreView, UInt64, inout Step) throws(HoldfastError) -> Void
+        _ read: @escaping @Sendable (borrowing StoreView, RegionRow, UInt64, inout Step) throws(HoldfastError) -> Void
     ) async throws(HoldfastError) {
         var next: UInt64? = 0
         while let start = next {
-            let step = try await self.read { (view) throws(HoldfastError) in
+            let (step, ages) = try await self.read { (view) throws(HoldfastError) -> (Step, QueueAges) in
+                guard let row = try view.regionRow(region) else { throw .unknownRegion(region) }
                 var step = Step()
-                try read(view, start, &step)
-                return step
+                try read(view, row, start, &step)
+                let positions = step.entries.lazy.map(\.position)
+                let range = (positions.min() ?? 1)...(positions.max() ?? 1)
+                return (step, try QueueAges(view, queue: row.number, positions: range))
             }
-            for write in step.writes { body(write) }
+            for entry in step.entries {
+                body(HeldWrite(position: entry.position, key: entry.write.key, age: ages.age(of: entry)))
+            }
             next = step.next
         }
     }
 }
 
-/// The writes that one read transaction of a longer scan has collected, and the number of bytes that it has read.
+/// The entries that one read transaction of a longer scan has collected, and the number of bytes that it has read.
 private struct Step: Sendable {
-    var writes: [HeldWrite] = []
+    /// The entries, without their values.
+    private(set) var entries: [QueueEntry] = []
     var bytes = 0
     /// The queue position at which the next transaction resumes the scan; nil if the scan is complete.
     private(set) var next: UInt64?
+
+    mutating func add(_ entry: QueueEntry) {
+        var write = entry.write
+        write.value = []
+        entries.append(QueueEntry(position: entry.position, enqueuedAt: entry.enqueuedAt, write: write))
+    }
 
     /// Records that the next transaction must resume at `position`, and returns false to end the current scan.
     mutating func stop(at position: UInt64) -> Bool {

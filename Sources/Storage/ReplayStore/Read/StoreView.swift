@@ -246,10 +246,10 @@ package struct StoreView: RowReader, ~Copyable {
     package func retainedChanges() -> RetainedChanges {
         var kept = RetainedChanges()
         try? scan(.superblock) { (key, value) throws(HoldfastError) in
-            if let fields = try? Row.open(value, key: key, in: .superblock) {
+            if !RequeueLog.has(key: key), let fields = try? Row.open(value, key: key, in: .superblock) {
                 _ = try? kept.merge(row: key, fields.span)
             }
-            return true
+            return key.precedes(RequeueLog.traceKey)
         }
         return kept
     }

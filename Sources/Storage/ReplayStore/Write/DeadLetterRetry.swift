@@ -47,7 +47,8 @@ extension RowReader where Self: ~Copyable {
 struct DeadLetterRetry: Sendable {
     let queue: UInt32
     let positions: [UInt64]
-    private let identities: [WriteIdentity]
+    /// The provenance of each dead letter, unless it has been queued again before.
+    private let ownPlaces: [Provenance]
     let frames: [PreparedFrame]
     let now: Timestamp
     let isLast: Bool
@@ -65,22 +66,22 @@ struct DeadLetterRetry: Sendable {
         positions = chosen.rows.map(\.position)
         isLast = chosen.isLast
         let writes = chosen.rows.map(\.row.entry.write)
-        identities = writes.map(\.identity)
+        ownPlaces = chosen.rows.map { position, row in
+            Provenance(ofNew: row.entry.write, at: position, of: queue, enqueuedAt: row.entry.enqueuedAt)
+        }
         let bytes = writes.reduce(0) { $0 + $1.rawBytes }
         frames = PreparedFrame.frames(of: writes, rawBytes: bytes, enqueuedAt: now, codec: codec, level: level)
         let runs = 1 + zip(positions, positions.dropFirst()).count { $0 + 1 != $1 }
         // Count only half of the dead letters as freed, because they can share their pages with others.
         need = SpaceNeed(
-            puts: frames.map(\.storedBytesMax),
+            puts: frames.map(\.storedBytesMax) + [runs * SpaceNeed.requeueRunBytes],
             freedBytes: bytes / 2,
             copiedBytes: runs * SpaceNeed.leafBytes
         )
     }
 
-    /// The provenance of each dead letter, which it keeps at its new position.
-    func sources(_ log: RequeueLog) -> [Provenance?] {
-        zip(identities, positions).map { WriteAge($0, at: $1, of: queue, time: nil, log).place }
-    }
+    /// The provenance of each dead letter, which it keeps at its new position; `earlier` has the recorded ones.
+    func sources(_ earlier: [Provenance?]) -> [Provenance?] { zip(earlier, ownPlaces).map { $0 ?? $1 } }
 
     /// The number of bytes that the requeued dead letters will occupy as stored blocks.
     var bytes: UInt64 { frames.reduce(0) { $0 + UInt64($1.storedBytes(isSkipping: false)) } }

@@ -36,6 +36,8 @@ package final class QueueState {
     /// one after being opened.
     var numbersFrom: UInt64?
 
+    var requeues = RequeueTrim()
+
     /// Whether this queue was removed; the region may have a new one.
     var isRemoved = false
 

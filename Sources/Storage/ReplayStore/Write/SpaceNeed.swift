@@ -19,6 +19,8 @@ package struct SpaceNeed: Sendable {
     static let leafBytes = 4096
     /// The size of a row of `lost` or `dead` apart from its names, its reason and its write's contents.
     static let rowOverhead = 96
+    /// The typical size of a run in the record of requeued entries.
+    static let requeueRunBytes = 8
 }
 
 extension ReplayStore {

@@ -53,8 +53,8 @@ package final class StoreCore {
     /// The latest changes of the acting primary, of regions' states and of the configuration, which are kept longer
     /// than the history.
     var changesKept = RetainedChanges()
-    /// Whether the ``RequeueLog`` differs from its row; this can last from the opening until the first change.
-    var requeuesChanged = false
+    /// Whether the rows of requeued entries are valid; if not, the first change rewrites them.
+    var requeues = RequeueValidity.valid(trace: nil)
     /// The error for an append that would store new writes while the disk is full; nil if the disk has space.
     var spaceRefusal: HoldfastError?
     /// Whether the previous process closed the store cleanly, as opposed to crashing.
@@ -71,6 +71,7 @@ package final class StoreCore {
     var superblockChanged = false
     var eventsChanged = false
     var keptChanged = false
+    var requeuesChanged = false
     /// Whether the transaction commits even without changes.
     var isTouched = false
     /// Whether all appends of the transaction together fit within the queue limits, so that their individual capacity
@@ -258,6 +259,7 @@ package final class StoreCore {
         superblockChanged = false
         eventsChanged = false
         keptChanged = false
+        requeuesChanged = false
         isTouched = false
         hasRoomForAll = false
         changes = 0
@@ -321,8 +323,7 @@ package final class StoreCore {
         for (region, row) in try view.regionRows() { queues[region] = QueueState(region, row) }
         (nextEvent, historyCount) = try view.historyState()
         changesKept = view.retainedChanges()
-        let rows = queues.values.map(\.row)
-        requeuesChanged = changesKept.requeues.reconcile(with: changesKept.requeueTrace(rows), rows)
+        requeues = view.requeueValidity(changesKept, queues.values.map(\.row))
         let epoch = try view.controllerRow(Key.controller(ControllerRows.Name.epoch.rawValue))
         self.epoch =
             try epoch.map { fields throws(HoldfastError) in

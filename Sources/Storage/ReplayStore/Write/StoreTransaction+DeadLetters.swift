@@ -122,6 +122,7 @@ extension StoreTransaction {
             ranges.add(letter.position, letter.row.entry.write.rawBytes)
         }
         try put(ranges, reason: .discarded, of: queue, now: now)
+        releaseRequeues(from: chosen.rows[0].position, of: queue)
         logDepartures(from: queue) { log in
             for letter in chosen.rows { log.add(letter.row.entry.write.identity, .discarded) }
         }
@@ -205,8 +206,9 @@ extension StoreTransaction {
         let (accepted, first) = (queue.row.counters.accepted, queue.row.nextPosition)
         for frame in retry.frames { try store(frame, skipping: nil, in: queue) }
         for position in retry.positions { try delete(Key.number(position), in: table) }
-        let sources = retry.sources(core.changesKept.requeues)
-        try logRequeues(from: sources, at: first, of: queue)
+        let earlier = try provenances(at: retry.positions, of: retry.queue)
+        try logRequeues(from: retry.sources(earlier), at: first, of: queue)
+        releaseRequeues(from: retry.positions[0], of: queue)
         logDepartures(from: queue) { log in
             for position in retry.positions { log.add(positions: position...position, .retried) }
         }

@@ -329,8 +329,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         try delete(Key.replaySettings(region), in: .controller)
         try delete(DepartureLog.key(queue: row.number), in: .superblock)
         core.changesKept.departures[row.number] = nil
-        core.changesKept.requeues.forget(before: .max, of: row.number)
-        if core.changesKept.requeues.trace != nil { core.requeuesChanged = true }
+        try removeRequeues(of: row.number)
         change(queue)
         core.queues[region] = nil
         queue.isRemoved = true
@@ -414,7 +413,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         if core.keptChanged {
             for (key, fields) in core.changesKept.historyRows { try put(fields, key: key, in: .superblock) }
         }
-        if core.keptChanged || core.requeuesChanged && core.changes > 0 { try storeRequeues() }
+        try finishRequeues()
         if core.eventsChanged {
             let key = Key.controller(ControllerRows.Name.events.rawValue)
             try put(ControllerRows.number(core.nextEvent), key: key, in: .controller)

@@ -113,6 +113,7 @@ struct StoreRewrite {
         StoreProgress.note(.copy, total, of: total)
         let superblock = try superblock(of: view)
         var kept = view.retainedChanges()
+        kept.requeues = try view.requeueLog()
         try rewriting.restoration?.record(in: &kept, of: view)
         try builder.finish(superblock, kept)
         return superblock

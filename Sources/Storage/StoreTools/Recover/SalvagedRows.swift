@@ -144,6 +144,9 @@ struct SalvagedRows {
         }
     }
 
+    /// Withdraws the evidence that holds only if no row of the superblock is missing or outdated.
+    mutating func distrustSuperblock() { kept.requeues.distrust() }
+
     /// Whether blocks exist for a queue whose region is unknown.
     var hasUnnamedQueues: Bool { blocks.keys.contains { names[$0] == nil } }
 
@@ -195,6 +198,7 @@ struct SalvagedRows {
             if case .superblock = change.table, key == Key.text(Superblock.Name.outbox.rawValue) {
                 superblock[.outbox] = nil
             }
+            if case .superblock = change.table { kept.requeues.remove(key: key) }
             if case .controller = change.table {
                 controller[key] = try? Row.open(change.value.span, key: key, in: .controller)
             } else if !takeRow(pair), !takeNumbered(pair, queueNumbers) {
@@ -204,6 +208,7 @@ struct SalvagedRows {
             blocks[queue]?.removeAll { Key.number($0.header.firstPosition) == key }
         case (.delete, .dead(let queue)):
             if let position = try? Key.number(from: key.span) { dead[queue]?[position] = nil }
+        case (.delete, .superblock): kept.requeues.remove(key: key)
         case (.delete, .lost): lost[key] = nil
         case (.delete, .history): if let number = try? Key.number(from: key.span) { history[number] = nil }
         case (.delete, .controller): controller[key] = nil

@@ -142,6 +142,7 @@ package enum StoreRecover {
         report.journalLosses = journal.losses
         report.damagedPairs = rows.damaged
         if let held = source.pairs, salvage.pairs < held { report.missingPairs = held - salvage.pairs }
+        if !source.isTrusted || report.damagedPairs > 0 || report.missingPairs > 0 { rows.distrustSuperblock() }
         guard !rows.regions.isEmpty || !rows.blocks.isEmpty else {
             throw HoldfastError.damaged(
                 "The data file has no readable row or block of a store, so nothing can be recovered. Restore a backup, "

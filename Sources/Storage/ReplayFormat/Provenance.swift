@@ -1,0 +1,73 @@
+private import Bytes
+package import RegionFailover
+
+/// A position that a write has had in some queue, which is evidence of its age.
+package struct Provenance: Sendable, Hashable {
+    /// The store of that queue; nil for the store that has the write now.
+    package var store: StoreID?
+    package var queue: UInt32
+    package var position: UInt64
+    /// Whether the write first reached the store at this position, so that it belongs behind those at lower positions.
+    package var isFirst: Bool
+    /// When this store accepted the write as a new one, or for an ``exported`` entry its enqueue time; nil if unknown.
+    package var time: Timestamp?
+
+    package init(store: StoreID? = nil, queue: UInt32, position: UInt64, isFirst: Bool, time: Timestamp? = nil) {
+        self.store = store
+        self.queue = queue
+        self.position = position
+        self.isFirst = isFirst
+        self.time = time
+    }
+
+    /// The provenance of a write that may have been queued again, although no record of that exists.
+    package static func unknown(at position: UInt64) -> Self { Self(queue: 0, position: position, isFirst: false) }
+
+    /// The provenance of an entry that was printed as JSON, which names its region, but not its store.
+    package static func exported(from position: UInt64, of region: String, enqueuedAt: Timestamp?) -> Self {
+        let queue = UInt32(truncatingIfNeeded: XXH3.hash64(region.utf8.span)) | 1
+        return Self(store: StoreID(high: 0, low: 0), queue: queue, position: position, isFirst: false, time: enqueuedAt)
+    }
+
+    package var isKnown: Bool { queue != 0 }
+    package var isExported: Bool { store == StoreID(high: 0, low: 0) }
+
+    package func isInQueue(of other: Self) -> Bool { queue == other.queue && store == other.store }
+
+    /// Whether this write was ahead of `other` in the same queue, or is that write.
+    ///
+    /// Exports of different stores look alike, so their enqueue times must have the same order as their positions.
+    package func isAhead(of other: Self) -> Bool {
+        guard isInQueue(of: other), position <= other.position else { return false }
+        guard let time, let otherTime = other.time else { return true }
+        return time <= otherTime
+    }
+
+    /// The provenance of the write that was `count` positions behind this one, and was accepted at the same time.
+    package func advanced(by count: UInt64) -> Self {
+        var next = self
+        next.position &+= count
+        return next
+    }
+
+    package func encoded() -> [UInt8] {
+        var bytes: [UInt8] = [(isFirst ? 1 : 0) | (store == nil ? 0 : 2) | (time == nil ? 0 : 4)]
+        bytes.append(bigEndian: queue)
+        bytes.append(bigEndian: position)
+        if let store { for half in [store.high, store.low] { bytes.append(bigEndian: half) } }
+        if let time { bytes.append(bigEndian: time.milliseconds) }
+        return bytes
+    }
+
+    package init(_ reader: inout ByteReader) throws(FormatError) {
+        let flags = try reader.byte("provenance flags")
+        guard flags & ~7 == 0 else { throw FormatError("provenance flags \(flags) are unknown") }
+        isFirst = flags & 1 != 0
+        queue = try reader.number(UInt32.self, "queue")
+        position = try reader.number(UInt64.self, "position")
+        if flags & 2 != 0 {
+            store = StoreID(high: try reader.number(UInt64.self, "store"), low: try reader.number(UInt64.self, "store"))
+        }
+        if flags & 4 != 0 { time = Timestamp(milliseconds: try reader.signed("time")) }
+    }
+}
