@@ -3,7 +3,7 @@ package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
-// Appends from an outbox, of old writes, or to the write-ahead log. They use more of the store's state than the queues,
+// Appends from an outbox, by a move, or to the write-ahead log. They use more of the store's state than the queues,
 // so they run as a `FailoverCommand` even on a local store, where a plain append bypasses the commands.
 
 extension ControlTarget {
@@ -20,13 +20,13 @@ extension ControlTarget {
         return try await perform(command(frames), adding: regions.flatMap { _ in frames.map(\.bytes.count) })
     }
 
-    /// Queues writes that have been in a queue before, and records as much of `requeue` as the command version allows.
+    /// Queues old writes by a command, which records as much of `requeue` as the command version allows.
     package func append(_ writes: [OutstandingWrite], to regions: [RegionID], as requeue: Requeue, ifEpoch: UInt64?)
         async throws(HoldfastError) -> [AppendReceipt]
     {
         let (version, context) = (commandVersion, FailoverCommand.Context(ifEpoch: ifEpoch))
         guard version >= (requeue.receipt == nil ? FailoverCommand.requeueVersion : FailoverCommand.receiptVersion)
-        else { return try await append(writes, new: [], to: regions, ifEpoch, 0) }
+        else { return try await append(writes, new: [], to: regions, ifEpoch, 0, as: nil) }
         let requeue = version < FailoverCommand.provenanceTimeVersion ? requeue.withoutTimes : requeue
         let outcome = try await perform(appending: writes, to: regions) { frames in
             guard version < FailoverCommand.requeueVersion, let receipt = requeue.receipt else {
@@ -47,7 +47,7 @@ extension ControlTarget {
             guard case .appended(let appended) = outcome else { throw FailoverOutcome.wrong }
             receipts = appended
         } else {
-            receipts = try await append(writes, new: [], to: regions, nil, 0)
+            receipts = try await append(writes, new: [], to: regions, nil, 0, as: nil)
         }
         guard let primary = machine?.actingPrimary, let late = receipts.lateWrites(writes, primary: primary) else {
             return

@@ -18,6 +18,8 @@ package struct ControlMessage: Sendable {
     package var kind: String
     package var members: JSONFields
     package var content = Content.none
+    /// Whether a decoded write had a position or an enqueue time, so that a queue has accepted it before.
+    private(set) var hasOldWrites = false
 
     /// The newest protocol version that this build supports.
     package static let version: UInt32 = 1
@@ -99,6 +101,7 @@ package struct ControlMessage: Sendable {
                 throw malformed
             }
         }
+        hasOldWrites = decoder.hasOldWrites
         content = kind == "ok" ? .entries(QueueEntries(entries)) : new.isEmpty ? .writes(known) : .new(new)
     }
 

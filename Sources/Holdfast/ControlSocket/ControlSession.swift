@@ -235,13 +235,13 @@ package final class ControlSession: Sendable {
         var (known, new): ([OutstandingWrite], [NewWrite]) = ([], [])
         if case .writes(let writes) = request.content { known = writes }
         if case .new(let writes) = request.content { new = writes }
-        if let requeue = try request.read({ (members) throws(JSONError) in try Requeue(members: members) }) {
-            guard regions.count == 1 || requeue.receipt == nil, new.isEmpty else {
-                throw .malformed("\"moved\" needs one region, and \"moved\" and \"requeued\" need identities")
-            }
-            return .appended(try await target.append(known, to: regions, as: requeue, ifEpoch: epoch))
+        let stated = try request.read { (members) throws(JSONError) in try Requeue(members: members) }
+        if let stated, stated.receipt != nil {
+            guard regions.count == 1, new.isEmpty else { throw .malformed("\"moved\" needs one region and identities") }
+            return .appended(try await target.append(known, to: regions, as: stated, ifEpoch: epoch))
         }
-        return .appended(try await target.append(known, new: new, to: regions, epoch, wait))
+        let requeue = stated ?? (request.hasOldWrites ? Requeue() : nil)
+        return .appended(try await target.append(known, new: new, to: regions, epoch, wait, as: requeue))
     }
 
     /// Claims a queue for the rest of this session, and returns a batch of its entries.

@@ -26,12 +26,15 @@ package protocol ControlTarget: StoreQueues {
     func finishOverdueChange() async
 
     /// Appends either `writes`, which have identities, or `new` writes, to which the store assigns identities.
+    ///
+    /// `requeue`: What to record about writes that have been in a queue before; nil for new writes. It has no receipt.
     func append(
         _ writes: [OutstandingWrite],
         new: [NewWrite],
         to regions: [RegionID],
         _ ifEpoch: UInt64?,
-        _ waitMilliseconds: Int64
+        _ waitMilliseconds: Int64,
+        as requeue: Requeue?
     ) async throws(HoldfastError) -> [AppendReceipt]
 
     /// Performs a command as the controller's corresponding method would, which can take several transactions.
@@ -95,9 +98,10 @@ extension LocalQueues: ControlTarget {
         new: [NewWrite],
         to regions: [RegionID],
         _ ifEpoch: UInt64?,
-        _ waitMilliseconds: Int64
+        _ waitMilliseconds: Int64,
+        as requeue: Requeue?
     ) async throws(HoldfastError) -> [AppendReceipt] {
-        try await controller.append(writes, new: new, to: regions, ifEpoch, waitMilliseconds)
+        try await controller.append(writes, new: new, to: regions, ifEpoch, waitMilliseconds, as: requeue)
     }
 
     package func perform(_ command: FailoverCommand, adding puts: [Int]) async throws(HoldfastError)

@@ -150,12 +150,20 @@ extension RegionFailoverController {
         new: [NewWrite],
         to regions: [RegionID],
         _ ifEpoch: UInt64?,
-        _ waitMilliseconds: Int64
+        _ waitMilliseconds: Int64,
+        as requeue: Requeue? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try AppendCall.checkRegions(regions)
         if leases.handovers.load(ordering: .relaxed) > 0 { await LocalQueues(self).waitOutHandover(to: regions) }
         guard waitMilliseconds > 0 else {
-            return try await store.append(writes, new: new, to: regions, ifEpoch: ifEpoch, at: clock.now)
+            return try await store.append(
+                writes,
+                new: new,
+                to: regions,
+                ifEpoch: ifEpoch,
+                at: clock.now,
+                requeue: requeue
+            )
         }
         let (store, clock) = (store, clock)
         let append = { @Sendable (earlier: HoldfastError?) async throws(HoldfastError) -> [AppendReceipt] in
@@ -166,7 +174,8 @@ extension RegionFailoverController {
                 ifEpoch: ifEpoch,
                 at: clock.now,
                 waits: true,
-                behind: earlier
+                behind: earlier,
+                requeue: requeue
             )
         }
         let refusal: HoldfastError

@@ -133,8 +133,19 @@ public final class ReplicatedController: Sendable {
         to regions: [RegionID],
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
+        try await number(writes, for: regions) { (numbered) async throws(HoldfastError) in
+            try await append(numbered, to: regions, ifEpoch: ifEpoch)
+        }
+    }
+
+    /// Assigns an identity to each write, and passes the writes to `append`.
+    func number(
+        _ writes: [NewWrite],
+        for regions: [RegionID],
+        then append: ([OutstandingWrite]) async throws(HoldfastError) -> [AppendReceipt]
+    ) async throws(HoldfastError) -> [AppendReceipt] {
         let first = try await replica.newIdentity(for: writes.count, to: regions)
-        let receipts = try await append(NewWrite.numbered(writes, from: first), to: regions, ifEpoch: ifEpoch)
+        let receipts = try await append(NewWrite.numbered(writes, from: first))
         guard receipts.allSatisfy(\.duplicates.isEmpty) else { throw Self.repeatedNumbers(replica.options.name) }
         return receipts
     }

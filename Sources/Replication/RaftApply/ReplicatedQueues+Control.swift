@@ -25,12 +25,17 @@ extension ReplicatedQueues: ControlTarget {
         new: [NewWrite],
         to regions: [RegionID],
         _ ifEpoch: UInt64?,
-        _ waitMilliseconds: Int64
+        _ waitMilliseconds: Int64,
+        as requeue: Requeue?
     ) async throws(HoldfastError) -> [AppendReceipt] {
         do throws(HoldfastError) {
-            return new.isEmpty
-                ? try await controller.append(writes, to: regions, ifEpoch: ifEpoch)
-                : try await controller.append(new: new, to: regions, ifEpoch: ifEpoch)
+            func send(_ writes: [OutstandingWrite]) async throws(HoldfastError) -> [AppendReceipt] {
+                guard let requeue, commandVersion >= FailoverCommand.requeueVersion else {
+                    return try await controller.append(writes, to: regions, ifEpoch: ifEpoch)
+                }
+                return try await append(writes, to: regions, as: requeue, ifEpoch: ifEpoch)
+            }
+            return new.isEmpty ? try await send(writes) : try await controller.number(new, for: regions, then: send)
         } catch {
             // Only the replica that was asked counts a refusal, so the sum over all replicas is the total.
             if !error.isOutage { store.countRefusedCall() }

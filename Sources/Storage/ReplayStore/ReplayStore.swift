@@ -268,6 +268,7 @@ package final class ReplayStore: Sendable {
     /// Pass `new` in place of `writes` to have the store assign the identities. Set `waits` if the caller retries when
     /// the queue is full, so that this attempt is not counted as a rejection. If earlier calls are still waiting for
     /// capacity, `behind` is the error to throw when this call needs capacity too, which keeps it from overtaking them.
+    /// `requeue` is set for writes that have been in a queue before.
     ///
     /// - Returns: A receipt for each region, in the order given, once the writes are durable.
     package func append(
@@ -277,7 +278,8 @@ package final class ReplayStore: Sendable {
         ifEpoch: UInt64?,
         at now: Timestamp,
         waits: Bool = false,
-        behind: HoldfastError? = nil
+        behind: HoldfastError? = nil,
+        requeue: Requeue? = nil
     ) async throws(HoldfastError) -> [AppendReceipt] {
         try checkProcess()
         let call = try AppendCall(
@@ -289,7 +291,8 @@ package final class ReplayStore: Sendable {
             codec: codec,
             level: options.compressionLevel,
             waits: waits,
-            behind: behind
+            behind: behind,
+            requeue: requeue
         )
         let response = await withTaskCancellationHandler {
             await WaitingTask<GroupCommit.Completion>.wait { waiting in

@@ -28,8 +28,10 @@ final class AppendCommits {
         /// Writes without an identity; a batch fills either this array or `known`, not both.
         var new: [NewWrite] = []
         var places: [InputPlace] = []
-        /// Whether any of the writes has been in a queue before.
-        var isRequeued = false
+        /// Set if any of the writes has been in a queue before.
+        var requeue: Requeue?
+        /// The number of writes for which `requeue` has a source; they are the first ones of the batch.
+        var sourceCount = 0
         /// Those of the writes that `--as-new` must check.
         var old: [AppendOrder.OldWrite] = []
     }
@@ -54,6 +56,8 @@ final class AppendCommits {
     private(set) var bytes = 0
     /// The retained input objects of the batch in flight (or whose commit failed), and of the batch being filled.
     private var kept: (submitted: [Kept], next: [Kept]) = ([], [])
+    /// The full batches that wait for more input, because ``AppendOrder`` cannot decide on them yet.
+    private var held: [(batch: Batch, objects: [Kept])] = []
     /// How many writes have been submitted and how many committed, each with the input location of the last one.
     private var submitted: (count: UInt64, last: InputPlace?) = (0, nil)
     private var finished: (count: UInt64, last: InputPlace?) = (0, nil)
@@ -77,7 +81,7 @@ final class AppendCommits {
     /// The number of writes in finished commits.
     var committed: UInt64 { finished.count }
     /// The retained input objects whose writes have not been committed.
-    var uncommitted: [InputObject] { (kept.submitted + kept.next).map(\.object) }
+    var uncommitted: [InputObject] { (kept.submitted + held.flatMap(\.objects) + kept.next).map(\.object) }
     /// Whether the writes have no identity, so that a second run would queue them twice.
     private var areNew = false
 
@@ -98,8 +102,12 @@ final class AppendCommits {
     func add(_ write: InputWrite, _ object: InputObject, _ decoder: InputWrites, keepsText: Bool) {
         if count == 0 { begunAt = System.elapsedMilliseconds }
         let (isEntry, old) = (decoder.wasEntry, AppendOrder.oldWrite(write, object, decoder))
-        if isEntry || old != nil { batch.isRequeued = true }
+        if batch.requeue == nil, decoder.hasOldWrites || old != nil { batch.requeue = Requeue() }
         if let old { batch.old.append(old) }
+        if let source = old?.source, batch.sourceCount == count {
+            batch.requeue?.sources.extend(by: source)
+            batch.sourceCount += 1
+        }
         if isEntry || keepsText { kept.next.append((count, object, isEntry)) }
         switch write {
         case .known(let write): batch.known.append(write)
@@ -113,7 +121,7 @@ final class AppendCommits {
 
     /// Advice on how to resume after malformed input at `place`, as part of a sentence.
     func resumeAdvice(after place: InputPlace) -> String {
-        let first = batch.places.first ?? place
+        let first = (held.first?.batch ?? batch).places.first ?? place
         return areNew && first.line > 1
             ? "run the input from \(first.name.lowercased()) on" : "run the same input again"
     }
@@ -124,11 +132,25 @@ final class AppendCommits {
         guard count > 0 else { return }
         let access = try await store.opened()
         try await order?.check(batch.old, in: access, progress: progressText)
-        let commit = Task { [call, batch, submitted] in try await call.commit(batch, after: submitted.count, to: access)
+        held.append((batch, kept.next))
+        (batch, bytes, kept.next) = (Batch(), 0, [])
+        // The producer may be waiting for an acknowledgement, and send no more input.
+        if order?.awaitsRepetition == true, call.printsAcks { try order?.checkRepetition(progress: progressText) }
+        while order?.awaitsRepetition != true, !held.isEmpty {
+            try await finish()
+            let next = held.removeFirst()
+            let commit = Task { [call, batch = next.batch] in try await call.commit(batch, to: access) }
+            running.withLock { $0 = commit }
+            submitted = (submitted.count + UInt64(next.batch.places.count), next.batch.places.last)
+            kept.submitted = next.objects
         }
-        running.withLock { $0 = commit }
-        submitted = (submitted.count + UInt64(count), batch.places.last)
-        (batch, bytes, kept) = (Batch(), 0, (kept.next, []))
+    }
+
+    /// Commits the rest at the end of the input, and throws if batches still wait for more of it.
+    func submitLast() async throws {
+        try await submit()
+        try await finish()
+        if !held.isEmpty { try order?.checkRepetition(progress: progressText) }
     }
 
     /// Waits for the commit in flight, if there is one, and adds its receipts to the totals.
@@ -160,40 +182,30 @@ struct AppendCall: Sendable {
     /// Whether acknowledgements are printed; cleared if the reader closes the pipe, while the appends continue.
     var printsAcks: Bool
     private let requeued = RequeuedAppend()
-    /// The origin of old writes that need new identities, which the store cannot assign in the same request.
-    private let newOrigin = RegionID(stringLiteral: "\(StoreID.random()).m0")
 
     init(regions: [RegionID], ifEpoch: UInt64?, printsAcks: Bool) {
         (self.regions, self.ifEpoch, self.printsAcks) = (regions, ifEpoch, printsAcks)
     }
 
-    /// Sends a batch that follows `count` earlier writes, and returns the response.
-    private func send(_ batch: AppendCommits.Batch, after count: UInt64, to store: StoreAccess)
-        async throws(HoldfastError) -> ControlMessage
+    /// Sends a batch, and returns the response.
+    private func send(_ batch: AppendCommits.Batch, to store: StoreAccess) async throws(HoldfastError) -> ControlMessage
     {
         let members: JSONFields = ["regions": regions, "epoch": ifEpoch]
-        guard batch.isRequeued else {
-            let content: ControlMessage.Content = batch.new.isEmpty ? .writes(batch.known) : .new(batch.new)
+        let content: ControlMessage.Content = batch.new.isEmpty ? .writes(batch.known) : .new(batch.new)
+        guard let requeue = batch.requeue else {
             return try await store.answer(ControlMessage("append", members, content))
         }
-        let first = WriteIdentity(origin: newOrigin, incarnation: 0, sequence: count + 1)
-        return try await requeued.send(
-            batch.known + NewWrite.numbered(batch.new, from: first),
-            members,
-            Requeue(),
-            to: store
-        )
+        return try await requeued.send(content, members, requeue, to: store)
     }
 
     /// Appends a batch and, with `--print-acks`, prints its receipts at once, since the producer may wait for them.
     fileprivate func commit(
         _ batch: AppendCommits.Batch,
-        after count: UInt64,
         to store: StoreAccess
     ) async throws -> (receipts: [AppendReceipt], isPipeClosed: Bool) {
         let places = batch.places
         do {
-            guard case .appended(let receipts) = try FailoverOutcome(try await send(batch, after: count, to: store)),
+            guard case .appended(let receipts) = try FailoverOutcome(try await send(batch, to: store)),
                 receipts.count == regions.count
             else { throw FailoverOutcome.wrong }
             return (receipts, printsAcks ? try !print(receipts, through: batch.new.isEmpty ? nil : places.last) : false)

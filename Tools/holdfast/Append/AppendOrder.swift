@@ -5,18 +5,32 @@ import TextFormats
 ///
 /// The queues are read once, before the first old write is queued, and their keys stay in memory. Dead letters are not
 /// compared, because correcting an exported dead letter and appending it is a way to retry it.
+///
+/// An earlier run may have queued a part of the same input. The store has recorded the exported positions of those
+/// writes, so they are compared by the order of the export.
 final class AppendOrder {
     /// A write whose input shows that it has been in a queue before.
     struct OldWrite: Sendable {
         var key: [UInt8]
         var identity: WriteIdentity?
-        /// Whether the object is an exported entry; any other object with an identity may be meant as a new write.
-        var isEntry: Bool
+        /// Where the entry was exported from; nil for another object with an identity, which may be meant as a new write.
+        var source: Provenance?
         var place: InputPlace
     }
 
+    /// The writes that one region's queue has.
+    private struct Queued {
+        var others = NewerWrites()
+        /// For each key, the first and the last in the export's order of the writes that `--as-new` has queued.
+        var exported: [[UInt8]: (first: Provenance, last: Provenance)] = [:]
+        /// The input's writes that precede such a write, unless the input has repeated that one too, by key.
+        var overtaken: [[UInt8]: OldWrite] = [:]
+    }
+
     private let regions: [RegionID]
-    private var queued: [NewerWrites]?
+    private var queued: [Queued] = []
+    /// Whether the input is a file that is checked as a whole before anything is queued.
+    private var isFile = false
     /// The regions whose queue has a write that an appended one may overwrite, although the command was not refused.
     private var endangered: Set<RegionID> = []
     /// How many writes had left each queue, and so could not be compared.
@@ -27,25 +41,33 @@ final class AppendOrder {
     /// The write as an old one, if the object that `decoder` has just read is an entry or has an identity.
     static func oldWrite(_ write: InputWrite, _ object: InputObject, _ decoder: InputWrites) -> OldWrite? {
         guard case .new(let write) = write, decoder.wasEntry || decoder.ignoredIdentity != nil else { return nil }
-        let identity = decoder.ignoredIdentity
-        return OldWrite(key: write.key, identity: identity, isEntry: decoder.wasEntry, place: object.place())
+        let (position, time) = decoder.lastPlace
+        let source = position.map { Provenance.exported(from: $0, enqueuedAt: time) }
+        return OldWrite(key: write.key, identity: decoder.ignoredIdentity, source: source, place: object.place())
     }
 
     /// Warns unless the queue had no newer write, and lost no more writes than the `count` that have now returned.
     func warning(for region: RegionID, count: UInt64) -> String? {
-        guard endangered.contains(region) || departed[region] ?? 0 > count else { return nil }
+        let isOvertaken = zip(regions, queued).contains { $0 == region && !$1.overtaken.isEmpty }
+        guard isOvertaken || endangered.contains(region) || departed[region] ?? 0 > count else { return nil }
         return "'\(region)' may have newer writes of the same keys. The older values will overwrite them, unless the "
             + "receiver compares times or clocks."
     }
 
     /// Checks a whole file in advance, so that a refusal leaves nothing half done.
     func check(file: String, in store: StoreAccess) async throws {
+        let progress = "nothing was queued."
         var (reader, decoder) = (try ObjectReader(file), InputWrites(ignoresIdentities: true))
+        isFile = true
         while let object = try reader.next() {
             guard let write = try? decoder.decode(object), let old = Self.oldWrite(write, object, decoder) else {
                 continue
             }
-            try await check([old], in: store, progress: "nothing was queued.")
+            try await check([old], in: store, progress: progress)
+        }
+        for (region, queue) in zip(regions, queued) {
+            guard let first = queue.overtaken.values.min(by: { $0.place.line < $1.place.line }) else { continue }
+            throw Self.refusal(of: first, .unknown, in: region, progress)
         }
     }
 
@@ -54,41 +76,62 @@ final class AppendOrder {
     /// `progress`: What has been queued so far, as text that follows a colon.
     func check(_ writes: [OldWrite], in store: StoreAccess, progress: String) async throws {
         guard !writes.isEmpty else { return }
-        for (region, held) in zip(regions, try await queuedWrites(store)) {
+        if queued.isEmpty { for region in regions { queued.append(try await read(region, in: store)) } }
+        for (index, region) in regions.enumerated() {
             for write in writes {
-                let order = held.order(write.key, to: WriteAge(write.identity))
+                let others = queued[index].others.order(write.key, to: WriteAge(write.identity))
+                let order = max(others, orderOfExported(to: write, in: &queued[index]))
                 guard order != .older else { continue }
                 endangered.insert(region)
-                guard write.isEntry else { continue }
-                let rival = order == .newer ? "a newer write" : "a write that may be newer or older"
-                throw Failure(
-                    .other,
-                    code: order == .newer ? "replaced" : OrderFindings.unknownCode,
-                    "\(write.place.name): The queue of '\(region)' has \(rival) with the same key, which this one "
-                        + "would overwrite. The command has stopped: \(progress) Remove the outdated writes from the "
-                        + "input. If the order is right, every write counts, or the receiver compares times or "
-                        + "clocks, add --force.",
-                    [("region", region.json), ("line", write.place.line.json)]
-                )
+                if write.source != nil { throw Self.refusal(of: write, order, in: region, progress) }
             }
         }
     }
 
-    private func queuedWrites(_ store: StoreAccess) async throws -> [NewerWrites] {
-        if let queued { return queued }
-        var all: [NewerWrites] = []
-        for region in regions {
-            var held = NewerWrites()
-            try await store.eachQueued(for: region) { write in
-                held.look(for: write.key)
-                held.note(write.key, write.age)
-            }
-            all.append(held)
-            let queue = try await store.statistics(of: region)
-            departed[region] = queue.accepted - min(queue.accepted, queue.entries)
-            if queue.acknowledged > 0 { endangered.insert(region) }
+    /// How the writes of the same key that `--as-new` has queued earlier relate to a write of the input.
+    private func orderOfExported(to write: OldWrite, in queue: inout Queued) -> WriteOrder {
+        guard let (first, last) = queue.exported[write.key] else { return .older }
+        guard let source = write.source else { return .unknown }
+        guard !last.isAhead(of: source) else {
+            queue.overtaken[write.key] = nil
+            return .older
         }
-        queued = all
-        return all
+        // The input may be repeating an earlier run, and then ends with the same values. Only its end can show that.
+        guard isFile || first.isAhead(of: source) else { return .unknown }
+        queue.overtaken[write.key] = write
+        return .older
+    }
+
+    private static func refusal(of write: OldWrite, _ order: WriteOrder, in region: RegionID, _ progress: String)
+        -> Failure
+    {
+        let rival = order == .newer ? "a newer write" : "a write that may be newer or older"
+        return Failure(
+            .other,
+            code: order == .newer ? "replaced" : OrderFindings.unknownCode,
+            "\(write.place.name): The queue of '\(region)' has \(rival) with the same key, which this one would "
+                + "overwrite. The command has stopped: \(progress) Remove the outdated writes from the input. If the "
+                + "order is right, every write counts, or the receiver compares times or clocks, add --force.",
+            [("region", region.json), ("line", write.place.line.json)]
+        )
+    }
+
+    private func read(_ region: RegionID, in store: StoreAccess) async throws -> Queued {
+        var queued = Queued()
+        try await store.eachQueued(for: region) { write in
+            guard let place = write.age.place, place.isExported else {
+                queued.others.look(for: write.key)
+                return queued.others.note(write.key, write.age)
+            }
+            var (first, last) = queued.exported[write.key] ?? (place, place)
+            if place.position < first.position { first = place }
+            last.position = max(last.position, place.position)
+            last.time = [last.time, place.time].compactMap(\.self).max()
+            queued.exported[write.key] = (first, last)
+        }
+        let queue = try await store.statistics(of: region)
+        departed[region] = queue.accepted - min(queue.accepted, queue.entries)
+        if queue.acknowledged > 0 { endangered.insert(region) }
+        return queued
     }
 }

@@ -100,8 +100,7 @@ final class AppendRun {
                 try checkSignal()
                 try await commits.submit()
             }
-            try await commits.submit()
-            try await commits.finish()
+            try await commits.submitLast()
         } catch {
             try? skipped.end()
             throw error

@@ -166,7 +166,7 @@ final class QueueMove {
     /// Appends to the target, and returns the number of writes that were new to it.
     private func store(_ writes: [OutstandingWrite], _ requeue: Requeue) async throws(HoldfastError) -> Int {
         do throws(HoldfastError) {
-            let response = try await append.send(writes, ["regions": [plan.target.region]], requeue, to: to)
+            let response = try await append.send(.writes(writes), ["regions": [plan.target.region]], requeue, to: to)
             guard case .appended(let receipts) = try FailoverOutcome(response), let receipt = receipts.first else {
                 throw FailoverOutcome.wrong
             }

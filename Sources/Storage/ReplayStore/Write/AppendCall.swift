@@ -32,7 +32,9 @@ package final class AppendCall: Sendable {
     /// The error to throw if this append needs queue capacity for which earlier appends are already waiting, so that it
     /// does not overtake them; nil if no append is waiting.
     let behind: HoldfastError?
-    /// Whether the append has one write for one region, and no earlier append is waiting for queue capacity.
+    /// What to record about the writes if they have been in a queue before; otherwise nil.
+    let requeue: Requeue?
+    /// Whether the append has one new write for one region, and no earlier append is waiting for queue capacity.
     let isSingle: Bool
     /// An upper bound on the bytes that the call occupies in one queue on disk.
     let storedBytesMax: Int
@@ -62,14 +64,16 @@ package final class AppendCall: Sendable {
         codec: FrameCodec,
         level: Int,
         waits: Bool = false,
-        behind: HoldfastError? = nil
+        behind: HoldfastError? = nil,
+        requeue: Requeue? = nil
     ) throws(HoldfastError) {
         precondition(writes.isEmpty || new.isEmpty, "a call has writes with identities, or without, but not both")
         self.new = new
+        self.requeue = requeue
         (self.regions, self.ifEpoch, self.enqueuedAt) = (regions, ifEpoch, enqueuedAt)
         (self.waits, self.behind, duplicateRule) = (waits, behind, .comparedIfHeld)
         let hasOneWrite = writes.count + new.count == 1 && regions.count == 1
-        isSingle = hasOneWrite && behind == nil
+        isSingle = hasOneWrite && behind == nil && requeue == nil
         if new.isEmpty {
             let rawBytes = try CheckedWrites.checkSizes(writes, to: regions)
             if hasOneWrite {
@@ -139,6 +143,7 @@ package final class AppendCall: Sendable {
         (self.frames, new, single, waits, behind) = (prepared, [], [], false, nil)
         (isSingle, storedBytesMax) = (false, Self.storedBytesMax(prepared))
         self.duplicateRule = duplicateRule
+        requeue = nil
     }
 
     /// Refuses a call that names no region, or one of them twice.

@@ -276,7 +276,8 @@ final class Transactor: @unchecked Sendable {
     ) throws(HoldfastError) -> GroupCommit.Outcome {
         let before = transaction.core.changes
         do throws(HoldfastError) {
-            return .queued(try transaction.append(call))
+            guard let requeue = call.requeue else { return .queued(try transaction.append(call)) }
+            return .queued(try transaction.append(call, as: requeue))
         } catch {
             // A rejection affects only its caller, but an error after a change would leave a partial update, so it
             // aborts the whole transaction.
