@@ -38,7 +38,7 @@ package struct StoreClock: Sendable, Hashable {
     package var corrected: Int64 = 0
     /// How many milliseconds the store's time was behind the wall clock, as last recorded.
     package var behind: Int64 = 0
-    /// Whether the store's time was set back since all queues were last empty.
+    /// Whether the store's time was set back since the store last had neither entries nor dead letters.
     ///
     /// If so, an entry can have an earlier enqueue time than the entries before it.
     package var isSetBack = false
@@ -82,6 +82,7 @@ extension StoreClock {
 
     /// One minute in milliseconds: the tolerance below which a difference between two clocks is ignored.
     package static let minute: Int64 = 60_000
+    private static let roundingMilliseconds: Int64 = 2
     private static let hour: Int64 = 3_600_000
 
     /// Returns the clock with which a store resumes when it is opened, and the jump across a reboot if there was one.
@@ -156,7 +157,10 @@ extension StoreClock {
     package func accepting(_ reading: Reading) -> StoreClock {
         let now = now(reading.elapsed)
         var clock = StoreClock(reading)
-        clock.isSetBack = isSetBack || now.milliseconds(since: reading.wall) > Self.minute
+        // Both clocks are read in whole milliseconds. That rounding is no reason to set the store's time back.
+        let ahead = now.milliseconds(since: reading.wall)
+        if (1...Self.roundingMilliseconds).contains(ahead) { clock.zero = zero }
+        clock.isSetBack = isSetBack || ahead > Self.roundingMilliseconds
         if reading.wall > now {
             clock.corrected = corrected.addingClamped(reading.wall.milliseconds(since: now))
         } else {

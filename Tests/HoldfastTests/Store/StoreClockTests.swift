@@ -131,4 +131,14 @@ private struct ClockedStore {
         clock.skipped = -1
         #expect(throws: FormatError.self) { try StoreClock(decoding: clock.encoded().span) }
     }
+
+    @Test("every step back of the store's time is recorded", arguments: [1, 2, 3, 50_000] as [Int64])
+    func smallStepBack(behind: Int64) {
+        var machine = Machine()
+        let before = StoreClock(machine.reading)
+        machine.wallError = -behind
+        let after = before.accepting(machine.reading)
+        #expect(after.isSetBack == (after.now(machine.elapsed) < before.now(machine.elapsed)))
+        #expect(after.isSetBack == (behind > 2))
+    }
 }

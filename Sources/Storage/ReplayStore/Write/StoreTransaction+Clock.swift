@@ -23,7 +23,11 @@ extension StoreTransaction {
     ) throws(HoldfastError) -> StoreClock {
         let known = core.superblock.clock
         let oldest = core.queues.values.filter { $0.row.entries > 0 }.map(\.row.oldestEnqueuedAt).min()
-        let (clock, leap) = StoreClock.resumed(known, stored: stored, slack: slack, oldest: oldest, reading)
+        var (clock, leap) = StoreClock.resumed(known, stored: stored, slack: slack, oldest: oldest, reading)
+        // Dead letters keep their enqueue times too.
+        if known?.isSetBack == true, core.queues.values.contains(where: { $0.row.counters.dead > 0 }) {
+            clock.isSetBack = true
+        }
         if clock != known { setClock(clock) }
         if let leap { try movePauses(leap.moved) }
         return clock
@@ -40,7 +44,7 @@ extension StoreTransaction {
     package mutating func acceptClock(_ reading: StoreClock.Reading) throws(HoldfastError) -> StoreClock {
         let known = core.superblock.clock ?? StoreClock(reading)
         let clock = known.accepting(reading)
-        let step = reading.wall.milliseconds(since: known.now(reading.elapsed))
+        let step = clock.now(reading.elapsed).milliseconds(since: known.now(reading.elapsed))
         setClock(clock)
         try movePauses { $0.advanced(by: step) }
         return clock

@@ -105,7 +105,9 @@ struct SalvagedRows {
         case .outbox:
             guard let known = try? OutboxRecord(decoding: known.span) else { return false }
             return (try? OutboxRecord(decoding: fields.span))?.isOlder(than: known) ?? true
-        case .store, .mode, .incomplete, .backup, .clock, .comparison: return false
+        // The versions have no order, so keep the one that withholds the evidence of times.
+        case .clock: return (try? StoreClock(decoding: known.span))?.isSetBack == true
+        case .store, .mode, .incomplete, .backup, .comparison: return false
         }
     }
 
@@ -127,6 +129,8 @@ struct SalvagedRows {
             (new.created, new.mode, new.outbox) = (old.created, old.mode, old.outbox)
             new.backedUp = old.backedUp
         }
+        let clock = superblock[.clock].flatMap { fields in try? StoreClock(decoding: fields.span) }
+        if clock?.isSetBack == true { new.clock = clock }
         if new.backedUp == nil, hasDamagedBackupRow { new.backedUp = now }
         let features = superblock[.format].flatMap { try? Superblock.format(decoding: $0).1 } ?? 0
         new.hasWAL = features & Superblock.walFeature != 0 || controller[WALState.key] != nil
