@@ -89,7 +89,7 @@ package struct GuardedRetry: Sendable {
                 left: left,
                 hasAppends: end > before.nextPosition + result.retried,
                 parksKeys: parksKeys
-            )
+            ) ?? (findings.predatesRestore ? restoreWarning : nil)
         }
         do throws(HoldfastError) {
             for part in replaced.isEmpty ? [] : DeadLetterSelection.positions(replaced).parts {
@@ -182,6 +182,12 @@ package struct GuardedRetry: Sendable {
         let exception = parksKeys && !hasAppends ? ", or 'parkKey' has held back those writes all the time" : ""
         return "\(writes). If any had the same key as a retried dead letter, the older value will overwrite it in "
             + "'\(region)', unless the receiver compares times or clocks\(exception)."
+    }
+
+    private var restoreWarning: String {
+        "This store was restored, and lacks the writes that were accepted after its backup. If any had the same key as "
+            + "a retried dead letter, the older value will overwrite it in '\(region)', unless the receiver compares "
+            + "times or clocks."
     }
 
     private func otherLettersOfKeys(_ store: some StoreReading) async throws(HoldfastError) -> [DeadLetter] {

@@ -21,8 +21,10 @@ final class AppendOrder {
     /// The writes that one region's queue has.
     private struct Queued {
         var others = NewerWrites()
-        /// For each key, the first and the last in the export's order of the writes that `--as-new` has queued.
-        var exported: [[UInt8]: (first: Provenance, last: Provenance)] = [:]
+        /// For each key, the last in the export's order of the writes that `--as-new` has queued.
+        var exported: [[UInt8]: Provenance] = [:]
+        /// The highest exported position of those writes.
+        var exportedThrough: UInt64 = 0
         /// The input's writes that precede such a write, unless the input has repeated that one too, by key.
         var overtaken: [[UInt8]: OldWrite] = [:]
     }
@@ -42,14 +44,16 @@ final class AppendOrder {
     static func oldWrite(_ write: InputWrite, _ object: InputObject, _ decoder: InputWrites) -> OldWrite? {
         guard case .new(let write) = write, decoder.wasEntry || decoder.ignoredIdentity != nil else { return nil }
         let (position, time) = decoder.lastPlace
-        let source = position.map { Provenance.exported(from: $0, enqueuedAt: time) }
+        let source = position.map { position in
+            let region = (try? JSON(object))?.members?["region"]?.stringValue
+            return Provenance.exported(from: position, of: region ?? "", enqueuedAt: time)
+        }
         return OldWrite(key: write.key, identity: decoder.ignoredIdentity, source: source, place: object.place())
     }
 
     /// Warns unless the queue had no newer write, and lost no more writes than the `count` that have now returned.
     func warning(for region: RegionID, count: UInt64) -> String? {
-        let isOvertaken = zip(regions, queued).contains { $0 == region && !$1.overtaken.isEmpty }
-        guard isOvertaken || endangered.contains(region) || departed[region] ?? 0 > count else { return nil }
+        guard endangered.contains(region) || departed[region] ?? 0 > count else { return nil }
         return "'\(region)' may have newer writes of the same keys. The older values will overwrite them, unless the "
             + "receiver compares times or clocks."
     }
@@ -65,6 +69,14 @@ final class AppendOrder {
             }
             try await check([old], in: store, progress: progress)
         }
+        try checkRepetition(progress: progress)
+    }
+
+    /// Whether the writes that were checked last may only be queued if the input goes on to repeat their successors.
+    var awaitsRepetition: Bool { !isFile && queued.contains { !$0.overtaken.isEmpty } }
+
+    /// Throws if the input has repeated a write of an earlier run, but not that run's last write of the same key.
+    func checkRepetition(progress: String) throws {
         for (region, queue) in zip(regions, queued) {
             guard let first = queue.overtaken.values.min(by: { $0.place.line < $1.place.line }) else { continue }
             throw Self.refusal(of: first, .unknown, in: region, progress)
@@ -79,6 +91,13 @@ final class AppendOrder {
         if queued.isEmpty { for region in regions { queued.append(try await read(region, in: store)) } }
         for (index, region) in regions.enumerated() {
             for write in writes {
+                // Exports from two stores cannot be told apart, so their order is not certain.
+                if queued[index].exported[write.key] != nil { endangered.insert(region) }
+                if !isFile, !queued[index].overtaken.isEmpty,
+                    write.source?.position ?? 0 > queued[index].exportedThrough
+                {
+                    try checkRepetition(progress: progress)
+                }
                 let others = queued[index].others.order(write.key, to: WriteAge(write.identity))
                 let order = max(others, orderOfExported(to: write, in: &queued[index]))
                 guard order != .older else { continue }
@@ -90,14 +109,13 @@ final class AppendOrder {
 
     /// How the writes of the same key that `--as-new` has queued earlier relate to a write of the input.
     private func orderOfExported(to write: OldWrite, in queue: inout Queued) -> WriteOrder {
-        guard let (first, last) = queue.exported[write.key] else { return .older }
-        guard let source = write.source else { return .unknown }
+        guard let last = queue.exported[write.key] else { return .older }
+        guard let source = write.source, source.isInQueue(of: last) else { return .unknown }
         guard !last.isAhead(of: source) else {
             queue.overtaken[write.key] = nil
             return .older
         }
-        // The input may be repeating an earlier run, and then ends with the same values. Only its end can show that.
-        guard isFile || first.isAhead(of: source) else { return .unknown }
+        // The input may be repeating an earlier run, and then ends with the same values. Only its rest can show that.
         queue.overtaken[write.key] = write
         return .older
     }
@@ -119,19 +137,26 @@ final class AppendOrder {
     private func read(_ region: RegionID, in store: StoreAccess) async throws -> Queued {
         var queued = Queued()
         try await store.eachQueued(for: region) { write in
-            guard let place = write.age.place, place.isExported else {
+            guard let place = write.age.place, place.isExported,
+                place.isInQueue(of: queued.exported[write.key] ?? place)
+            else {
                 queued.others.look(for: write.key)
                 return queued.others.note(write.key, write.age)
             }
-            var (first, last) = queued.exported[write.key] ?? (place, place)
-            if place.position < first.position { first = place }
+            var last = queued.exported[write.key] ?? place
             last.position = max(last.position, place.position)
             last.time = [last.time, place.time].compactMap(\.self).max()
-            queued.exported[write.key] = (first, last)
+            queued.exported[write.key] = last
+            queued.exportedThrough = max(queued.exportedThrough, place.position)
         }
         let queue = try await store.statistics(of: region)
         departed[region] = queue.accepted - min(queue.accepted, queue.entries)
-        if queue.acknowledged > 0 { endangered.insert(region) }
+        // A dropped write may have been in flight. And a queue knows nothing of the region's earlier queues, or of the
+        // writes that were accepted after the backup from which it was restored.
+        let hasUnseenPast = try await store.read { (view) throws(HoldfastError) in
+            try view.regionRow(region)?.startPosition != 1 || view.retainedChanges().lastRestore != nil
+        }
+        if queue.acknowledged > 0 || queue.dropped > 0 || hasUnseenPast { endangered.insert(region) }
         return queued
     }
 }

@@ -38,6 +38,7 @@ struct MovePlan {
     private var lastKept: UInt64?
     /// The receipt of an opposite move that had left entries behind, but removed all that it copied, before this plan.
     private var finishedOpposite: MoveReceipt?
+    private var isTargetRestored = false
 
     init(
         from: StorePath,
@@ -81,6 +82,7 @@ struct MovePlan {
         }
         try checkNoOppositeMove(changes)
         let targetChanges = try there.withSnapshot { $0.retainedChanges() }
+        isTargetRestored = targetChanges.lastRestore != nil
         try identities.verify(targetChanges, against: region, in: here)
         if target.end > 1, source.row.entries > 0 { try readTarget(&targetScan) }
         try classify(targetChanges.departures[target.row.number])
@@ -101,10 +103,18 @@ struct MovePlan {
 
     /// Warns of the writes in the target whose keys could not be compared with the moved ones; nil if there are none.
     func orderWarning(hasOtherWriter: Bool = false) -> String? {
-        let hasLeft = target.row.entries + target.row.counters.dead < target.row.counters.accepted
-        guard policy != .force, tally.entries > 0, hasLeft || hasOtherWriter else { return nil }
-        let queue = "the queue of '\(target.region)'"
-        return (hasLeft ? "Writes have already left \(queue)." : "Writes were appended to \(queue) during the move.")
+        let (row, queue) = (target.row, "the queue of '\(target.region)'")
+        let hasLeft = row.entries + row.counters.dead < row.counters.accepted || row.startPosition > 1
+        guard policy != .force, tally.entries > 0, hasLeft || hasOtherWriter || isTargetRestored else { return nil }
+        let unseen =
+            if hasLeft {
+                "Writes have already left \(queue)."
+            } else if hasOtherWriter {
+                "Writes were appended to \(queue) during the move."
+            } else {
+                "The target's store was restored, and lacks the writes that were accepted after its backup."
+            }
+        return unseen
             + " If any is newer than a moved write of the same key, the older value will overwrite it, unless the "
             + "receiver compares times or clocks."
     }
