@@ -262,6 +262,9 @@ class WriteAheadTest(ProgramTest):
             must("restore", backup, "--to", restored, "--yes")
             must("replication", "stop", restored, "--yes")
             self.assertEqual([row["region"] for row in must("queues", restored) if row["needsResync"]], ["ap", "eu"])
+            must("restore", backup, "--to", outdated := f"{restored}-late", "--epoch", 2, "--yes")
+            must("replication", "stop", outdated, "--yes")
+            self.assertEqual([row["needsResync"] for row in must("queues", outdated)], [True] * 3)
             self.assertEqual(tool(*planned("replication", "stop", node.url)).returncode, 0)
             node.post("/append?region=eu", writes([1]))
             receiver.status = 200

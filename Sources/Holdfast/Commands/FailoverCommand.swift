@@ -183,6 +183,8 @@ package enum FailoverCommand: Sendable, Hashable {
     static let continuedPositionsVersion: UInt32 = 9
     /// From this version on, the provenance of an old write includes the time of its acceptance.
     static let provenanceTimeVersion: UInt32 = 9
+    /// From this version on, stopping the write-ahead log of a store that awaits its primary marks every region.
+    static let formerPrimaryMarkVersion: UInt32 = 9
 }
 
 /// The outcome of a command: its result, or a rejection that changed nothing.

@@ -21,7 +21,7 @@ extension WALCommand {
         }
         switch self {
         case .start: return .events([])
-        case .stop: return .events(try transaction.stop(wal, now: now))
+        case .stop: return .events(try transaction.stop(wal, now: now, version: version))
         case .reset(let expected, let nonce):
             return .events(expected ?? wal.id == wal.id ? try transaction.reset(wal, nonce: nonce, now: now) : [])
         case .append(let append, let frames):
@@ -136,13 +136,17 @@ extension StoreTransaction {
     }
 
     /// Ends write-ahead replication, unless a region has yet to apply entries of the log.
-    fileprivate mutating func stop(_ wal: WALState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
+    fileprivate mutating func stop(_ wal: WALState, now: Timestamp, version: UInt32) throws(HoldfastError)
+        -> [FailoverEvent]
+    {
         if let (region, queue) = try firstBacklog(now: now) { throw .cannotStop(queue, of: region) }
         var events: [FailoverEvent] = []
         // After a restore, or a reset of a log that was in use, only the end of the reset would show which databases
-        // lack entries.
-        if wal.head == nil, wal.isStale || wal.deployment != 0 {
-            for region in regions where region != currentLead.region {
+        // lack entries. If the primary has been replaced since the backup, it lacks entries too.
+        let isReplaced =
+            version >= FailoverCommand.formerPrimaryMarkVersion && core.failover?.working.leases.awaitsPrimary == true
+        if wal.head == nil, wal.isStale || wal.deployment != 0 || isReplaced {
+            for region in regions where region != currentLead.region || isReplaced {
                 events += try setNeedsResync(true, of: region, now: now)
             }
         }
