@@ -69,7 +69,9 @@ extension FailoverCommand {
             if !events.isEmpty { return .events(events) }
         case .park(let region, let entries):
             return .count(try transaction.park(entries, of: region, now: now), isLast: true)
-        case .remove(let step): return .count(try transaction.remove(step, now: now), isLast: true)
+        case .remove(let step):
+            let count = try transaction.remove(step, marksSource: version >= Self.movedAwayMarkVersion, now: now)
+            return .count(count, isLast: true)
         case .retryDead(let region, let selection, let end):
             let processed = try transaction.retryDead(region, selection, below: end, now: now)
             return .count(processed.count, isLast: processed.isLast)

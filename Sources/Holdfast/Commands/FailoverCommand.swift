@@ -185,6 +185,8 @@ package enum FailoverCommand: Sendable, Hashable {
     static let provenanceTimeVersion: UInt32 = 9
     /// From this version on, stopping the write-ahead log of a store that awaits its primary marks every region.
     static let formerPrimaryMarkVersion: UInt32 = 9
+    /// From this version on, a move marks the region of its source as needing a resync.
+    static let movedAwayMarkVersion: UInt32 = 9
 }
 
 /// The outcome of a command: its result, or a rejection that changed nothing.

@@ -27,7 +27,7 @@ extension ReplicatedController {
     /// | 7 | Write-ahead replication can be stopped, and records no `replayed` events |
     /// | 8 | The store records where requeued writes came from, and a move can leave entries behind |
     /// | 9 | A region that is added again continues above its earlier positions |
-    /// | 9 | A moved write keeps the time of its acceptance |
+    /// | 9 | A moved write keeps the time of its acceptance, and a move marks the region of its source |
     /// | 9 | Stopping the write-ahead log after a restore also marks a primary that has been replaced |
     ///
     /// - Throws: `HoldfastError`, with `illegalTransition` and the names of the members that are older or absent, or an

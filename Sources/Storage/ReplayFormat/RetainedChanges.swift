@@ -14,6 +14,7 @@ package struct RetainedChanges: Sendable, Hashable {
 
     /// The row's name among those of the superblock.
     package static let key = Key.text("changes")
+    package static let markedByMoveKey = Key.text("marks")
     /// The maximum number of events kept in each category: changes of primary, of region state and of configuration.
     package static let eachMax = 256
 
@@ -31,6 +32,10 @@ package struct RetainedChanges: Sendable, Hashable {
     package var departures: [UInt32: DepartureLog] = [:]
     /// The receipts of the last moves into this store's queues, oldest first; stored in a row of its own.
     package private(set) var moves: [MoveReceipt] = []
+    /// The queues whose resync mark has no other cause than a move out of them; stored in a row of its own.
+    ///
+    /// Such a queue has lost no entry, so another move need not mark its target.
+    package var markedByMove: Set<UInt32> = []
     /// The rows that record which entries were queued again; only a copy of the store loads them, as they can be large.
     package var requeues = RequeueLog()
 
@@ -49,6 +54,7 @@ package struct RetainedChanges: Sendable, Hashable {
             (key: Removal.key, fields: removals.flatMap { $0.encoded() }),
             (key: MoveReceipt.key, fields: moves.flatMap { $0.encoded() }),
             (key: RestoreRecord.key, fields: restores.flatMap { $0.encoded() }),
+            (key: Self.markedByMoveKey, fields: markedByMove.sorted().flatMap { [UInt8](bigEndian: $0) }),
         ].filter { !$0.fields.isEmpty }
     }
 
@@ -103,6 +109,10 @@ package struct RetainedChanges: Sendable, Hashable {
             var reader = ByteReader(fields)
             while reader.remaining > 0 { add(try MoveReceipt(&reader)) }
         case _ where RequeueLog.has(key: key): requeues.add(fields.array, key: key)
+        case Self.markedByMoveKey:
+            var reader = ByteReader(fields)
+            markedByMove = []
+            while reader.remaining > 0 { markedByMove.insert(try reader.number(UInt32.self, "queue")) }
         case RestoreRecord.key:
             // The row never changes in the life of a store, so all its versions are equal.
             var reader = ByteReader(fields)

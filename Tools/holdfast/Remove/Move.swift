@@ -25,8 +25,11 @@ struct Move: AsyncParsableCommand, Interruptible {
               --force           if every write counts, or the receiver compares times
 
             Some writes can stay in the source, and the exit code is then 1: with --drop-replaced those whose order is \
-            unknown, and under 'parkKey' those whose key has a dead letter. If the source is marked as needing a \
-            resync, the target is marked too.
+            unknown, and under 'parkKey' those whose key has a dead letter. To move dead letters too, retry them and \
+            move again.
+
+            The source's region lacks the moved writes, so it is marked as needing a resync. If it had that mark for \
+            another reason, the target is marked too.
 
             If the target is full, the command moves what fits, and waits up to --wait for more room.
 
@@ -114,7 +117,9 @@ struct Move: AsyncParsableCommand, Interruptible {
             Field("remaining", left.entries, as: "still queued").inTable(if: left.entries > 0),
         ]
         let warning = Field("orderWarning", move.orderWarning, as: "warning").only(if: move.orderWarning != nil)
-        return (plan, counts + stayingFields(plan, left.dead, left.needsResync) + [warning] + move.warningFields)
+        let staying = stayingFields(plan, left.dead, try await source.hasLostWrites(region))
+        let lacking = sourceFields(isMarked: left.needsResync, hasMoved: move.moved.count > 0, dead: left.dead)
+        return (plan, counts + staying + lacking + [warning] + move.warningFields)
     }
 
     /// Throws if the move has left entries in the source, so that a script does not retire a queue that is not empty.
@@ -194,6 +199,22 @@ struct Move: AsyncParsableCommand, Interruptible {
         ]
     }
 
+    /// The fields of the result that say what the source's region lacks, and how its dead letters can follow.
+    private func sourceFields(isMarked: Bool, hasMoved: Bool, dead: UInt64) -> [Field] {
+        let place = "\(shellQuoted(argument.store)) --region \(region)"
+        // A service or replicas of an earlier release set no mark.
+        let consequence =
+            isMarked
+            ? "It is marked as needing a resync; once it has them, run: holdfast region clear-resync \(place)"
+            : "The store could not mark it, so do not let it become the primary."
+        let retry = "To move the dead letters too, run this and then move again: holdfast dlq retry \(place) --all"
+        return [
+            Field("sourceNeedsResync", isMarked, as: "source", "'\(region)' lacks the moved writes. \(consequence)")
+                .only(if: hasMoved),
+            Field(text: "next", retry).only(if: dead > 0),
+        ]
+    }
+
     private func printPlan(_ plan: MovePlan) throws {
         let (store, warning) = (toStore.map { " in \($0)" } ?? "", try inFlightWarning(plan.source, argument.path))
         let (order, row) = (plan.orderWarning(), plan.source.row)
@@ -207,7 +228,9 @@ struct Move: AsyncParsableCommand, Interruptible {
                 Field("rawBytes", plan.tally.bytes, as: "size", bytesText(plan.tally.bytes)),
                 Field("skipped", plan.accepted.tally.entries, as: "accepted before").only(if: skipAccepted),
                 Field("replaced", plan.findings.replaced.count).only(if: dropReplaced || force),
-            ] + stayingFields(plan, row.counters.dead, row.needsResync) + [
+            ] + stayingFields(plan, row.counters.dead, plan.hasSourceLostWrites) + [
+                Field(text: "source", "'\(region)' will lack these writes, and be marked as needing a resync")
+                    .only(if: plan.tally.entries > 0),
                 Field("warning", warning).only(if: warning != nil),
                 Field("orderWarning", order, as: "warning").only(if: order != nil),
             ],

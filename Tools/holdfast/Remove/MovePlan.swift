@@ -39,6 +39,8 @@ struct MovePlan {
     /// The receipt of an opposite move that had left entries behind, but removed all that it copied, before this plan.
     private var finishedOpposite: MoveReceipt?
     private var isTargetRestored = false
+    /// Whether the move carries the source's resync mark to the target.
+    private(set) var hasSourceLostWrites = false
 
     init(
         from: StorePath,
@@ -82,6 +84,7 @@ struct MovePlan {
         }
         try checkNoOppositeMove(changes)
         let targetChanges = try there.withSnapshot { $0.retainedChanges() }
+        hasSourceLostWrites = try here.withSnapshot { (view) throws(HoldfastError) in try view.hasLostWrites(region) }
         isTargetRestored = targetChanges.lastRestore != nil
         try identities.verify(targetChanges, against: region, in: here)
         if target.end > 1, source.row.entries > 0 { try readTarget(&targetScan) }

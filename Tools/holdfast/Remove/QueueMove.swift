@@ -81,10 +81,9 @@ final class QueueMove {
         throw HoldfastError(code: .full, message: message, region: plan.target.region)
     }
 
-    /// Marks the target if the source is marked, because the moved writes are then incomplete.
+    /// Marks the target if the source's queue has lost writes, because the moved ones are then incomplete.
     private func carryResyncMark() async throws(HoldfastError) {
-        guard try await from.statistics(of: plan.source.region).needsResync,
-            try await !to.statistics(of: plan.target.region).needsResync
+        guard try await from.hasLostWrites(plan.source.region), try await !to.hasLostWrites(plan.target.region)
         else { return }
         do throws(HoldfastError) {
             try await to.execute(.markResync(plan.target.region))
@@ -193,5 +192,11 @@ final class QueueMove {
         )
         if moved.count > 0, let orderWarning { failure.append(orderWarning) }
         return failure
+    }
+}
+
+extension StoreAccess {
+    func hasLostWrites(_ region: RegionID) async throws(HoldfastError) -> Bool {
+        try await read { (view) throws(HoldfastError) in try view.hasLostWrites(region) }
     }
 }

@@ -120,6 +120,7 @@ extension StoreTransaction {
     /// Clears the `needsResync` flag of a region that was brought up to date by other means than replay.
     package mutating func clearResync(_ region: RegionID) throws(HoldfastError) {
         try changeRow(of: region) { $0.needsResync = false }
+        try forgetMarkByMove(of: try queue(region))
     }
 
     /// Changes a region's row, and writes it only if it is different afterwards.

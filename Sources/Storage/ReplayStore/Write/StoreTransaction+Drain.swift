@@ -151,9 +151,26 @@ extension StoreTransaction {
     ///
     /// Records and returns a `resyncNeeded` event, unless the flag was already set.
     mutating func markResync(_ queue: QueueState, now: Timestamp) throws(HoldfastError) -> [FailoverEvent] {
+        try forgetMarkByMove(of: queue)
         guard !queue.row.needsResync else { return [] }
         queue.row.needsResync = true
         change(queue)
         return try record(.resyncNeeded, of: queue.region, now: now)
+    }
+
+    /// Marks a region because a move has taken entries of its queue, unless it is marked already.
+    mutating func markMovedAway(_ queue: QueueState, now: Timestamp) throws(HoldfastError) {
+        guard !queue.row.needsResync else { return }
+        _ = try markResync(queue, now: now)
+        core.changesKept.markedByMove.insert(queue.row.number)
+        core.keptChanged = true
+    }
+
+    /// Records that a move is no longer the only cause of a queue's mark.
+    mutating func forgetMarkByMove(of queue: QueueState) throws(HoldfastError) {
+        guard core.changesKept.markedByMove.remove(queue.row.number) != nil else { return }
+        // The end of the transaction writes the row again, unless it would be empty.
+        try delete(RetainedChanges.markedByMoveKey, in: .superblock)
+        core.keptChanged = true
     }
 }

@@ -37,7 +37,11 @@ package struct RemovalStep: Sendable, Hashable {
 
 extension StoreTransaction {
     /// Executes one step of a removal, records it for the history, and returns the number of removed entries.
-    package mutating func remove(_ step: RemovalStep, now: Timestamp) throws(HoldfastError) -> UInt64 {
+    ///
+    /// `marksSource`: Whether a move marks the region as needing a resync, because it will not get these entries.
+    package mutating func remove(_ step: RemovalStep, marksSource: Bool = true, now: Timestamp) throws(HoldfastError)
+        -> UInt64
+    {
         let intent = step.intent
         try checkQueue(intent.queue, of: intent.region)
         guard !core.superblock.hasWAL else { throw .removesFromWAL }
@@ -57,6 +61,10 @@ extension StoreTransaction {
         core.changesKept.add(Removal(intent, at: now, nextEvent: core.nextEvent, entries: count))
         core.keptChanged = true
         change(queue)
+        // A move also drops the writes that its target has replaced.
+        if marksSource, count > 0, intent.action == .move || !intent.target.isEmpty {
+            try markMovedAway(queue, now: now)
+        }
         _ = try noteEmpty(queue, now: now)
         FaultPoint.reach(.removal)
         return count

@@ -330,6 +330,7 @@ package struct StoreTransaction: RowReader, ~Copyable {
         try delete(DepartureLog.key(queue: row.number), in: .superblock)
         core.changesKept.departures[row.number] = nil
         try removeRequeues(of: row.number)
+        try forgetMarkByMove(of: queue)
         change(queue)
         core.queues[region] = nil
         queue.isRemoved = true

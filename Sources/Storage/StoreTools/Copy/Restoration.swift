@@ -51,6 +51,7 @@ package struct Restoration: Sendable, Hashable {
             try restored(source).epoch, !mayLackWrites, log != nil
         )
         kept.add(record)
+        if mayLackWrites { kept.markedByMove = [] }
     }
 
     func change(_ superblock: inout Superblock, of view: borrowing StoreView) throws(HoldfastError) {

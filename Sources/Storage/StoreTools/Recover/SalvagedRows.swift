@@ -149,7 +149,10 @@ struct SalvagedRows {
     }
 
     /// Withdraws the evidence that holds only if no row of the superblock is missing or outdated.
-    mutating func distrustSuperblock() { kept.requeues.distrust() }
+    mutating func distrustSuperblock() {
+        kept.requeues.distrust()
+        kept.markedByMove = []
+    }
 
     /// Whether blocks exist for a queue whose region is unknown.
     var hasUnnamedQueues: Bool { blocks.keys.contains { names[$0] == nil } }
@@ -212,7 +215,9 @@ struct SalvagedRows {
             blocks[queue]?.removeAll { Key.number($0.header.firstPosition) == key }
         case (.delete, .dead(let queue)):
             if let position = try? Key.number(from: key.span) { dead[queue]?[position] = nil }
-        case (.delete, .superblock): kept.requeues.remove(key: key)
+        case (.delete, .superblock):
+            kept.requeues.remove(key: key)
+            if key == RetainedChanges.markedByMoveKey { kept.markedByMove = [] }
         case (.delete, .lost): lost[key] = nil
         case (.delete, .history): if let number = try? Key.number(from: key.span) { history[number] = nil }
         case (.delete, .controller): controller[key] = nil
