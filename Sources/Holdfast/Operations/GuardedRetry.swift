@@ -12,6 +12,8 @@ package struct GuardedRetry: Sendable {
         case partOfKey([DeadLetter])
         /// Some dead letters would be delivered after newer writes of their keys, or might be.
         case order(OrderFindings)
+        /// The same under `parkKey`, where parking the queued writes of `key` and of the others keeps the order.
+        case queuedBehind(OrderFindings, key: [UInt8])
     }
 
     package struct Result: Sendable {
@@ -69,7 +71,10 @@ package struct GuardedRetry: Sendable {
         let others = parksKeys ? try await otherLettersOfKeys(store) : []
         guard others.isEmpty else { return .refused(.partOfKey(others)) }
         let findings = policy == .force ? OrderFindings() : try await store.orderOfLetters(of: region, selection)
-        guard findings.isEmpty || policy == .dropReplaced else { return .refused(.order(findings)) }
+        guard findings.isEmpty || policy == .dropReplaced else {
+            guard parksKeys, let key = findings.queuedKey else { return .refused(.order(findings)) }
+            return .refused(.queuedBehind(findings, key: key))
+        }
         let (replaced, undecided) = (Set(findings.replaced), Set(findings.undecided))
         // Under `parkKey`, a dead letter that stays would make the retried ones of its key dead letters again.
         let heldKeys = Set(letters.filter { parksKeys && undecided.contains($0.first) }.map(\.key))
@@ -210,9 +215,14 @@ extension GuardedRetry.Refusal {
     package var code: String {
         switch self {
         case .partOfKey: "partOfKey"
-        case .order(let findings): findings.code
+        case .order(let findings), .queuedBehind(let findings, _): findings.code
         }
     }
+
+    /// How to retry dead letters under `parkKey` without reordering or deleting a write.
+    package static let parkingAdvice =
+        "To keep all writes in their order, as 'parkKey' does, park the queued writes of these keys and retry again. A "
+        + "running replay parks them by itself, so resume it if it is paused."
 
     /// The message for a client of the HTTP API or of the socket.
     package func message(_ region: RegionID) -> String {
@@ -220,6 +230,8 @@ extension GuardedRetry.Refusal {
         case .partOfKey(let letters):
             "Under 'parkKey', all dead letters of a key must be retried together. Position \(letters[0].position) has "
                 + "the same key, but was not selected. Nothing was queued. Add that position, or select with 'key'."
+        case .queuedBehind(let findings, _):
+            Self.order(findings).message(region) + " " + Self.parkingAdvice
         case .order(let findings):
             "Nothing was queued, because "
                 + findings.explanation(

@@ -20,7 +20,8 @@ extension DeadLetterQueue {
 
                 Under the 'parkKey' policy, all dead letters of a key must be retried together, because a write is \
                 parked again as long as its key has another dead letter. A selection that includes only some of them \
-                is refused with exit code 1.
+                is refused with exit code 1. If later writes of the key are still queued, park them first to keep the \
+                order.
 
                 Example:
                   holdfast dlq retry ./store --region eu-west-1 --key user:7
@@ -104,6 +105,22 @@ extension DeadLetterQueue {
                         + " Decide before the queued writes are sent.",
                     next: findings.replaced.isEmpty
                         ? showCommand(findings.positions[0]) : "\(command) \(selection.words) --drop-replaced",
+                    members(findings.positions)
+                )
+            case .queuedBehind(let findings, let key):
+                var filter = EntrySelection()
+                filter.key = key
+                let isText = String(validating: key, as: UTF8.self) != nil && !key.contains(0)
+                let place = "\(shellQuoted(argument.store)) --region \(region)"
+                return Failure(
+                    .other,
+                    code: refusal.code,
+                    "Nothing was queued, because \(counted(UInt64(findings.positions.count), "dead letter")), the "
+                        + "first at position \(findings.positions[0]), would follow queued writes of the same keys "
+                        + "that are newer, or may be. \(GuardedRetry.Refusal.parkingAdvice) If a write replaces the "
+                        + "whole value of its key, you can add --drop-replaced instead, or --force if the order does "
+                        + "not matter.",
+                    next: isText ? "holdfast park \(place) \(filter.words) --yes" : "holdfast region resume \(place)",
                     members(findings.positions)
                 )
             case .partOfKey(let letters):
