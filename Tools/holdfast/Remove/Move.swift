@@ -118,7 +118,11 @@ struct Move: AsyncParsableCommand, Interruptible {
         ]
         let warning = Field("orderWarning", move.orderWarning, as: "warning").only(if: move.orderWarning != nil)
         let staying = stayingFields(plan, left.dead, try await source.hasLostWrites(region))
-        let lacking = sourceFields(isMarked: left.needsResync, hasMoved: move.moved.count > 0, dead: left.dead)
+        let lacking = sourceFields(
+            isMarked: left.needsResync,
+            hasMoved: move.moved.count + move.dropped.count > 0,
+            dead: left.dead
+        )
         return (plan, counts + staying + lacking + [warning] + move.warningFields)
     }
 
@@ -173,6 +177,19 @@ struct Move: AsyncParsableCommand, Interruptible {
                 "Nothing was moved. The target has accepted the identities of \(count) of these writes before, the "
                     + "first at position \(first) of '\(region)', and would ignore them. If its region already has "
                     + "exactly these writes, add --skip-accepted. To queue all writes regardless, add --as-new.",
+                [("region", region.json), ("entries", count.json)]
+            )
+        }
+        if let first = plan.forgotten.first {
+            let count = plan.forgotten.tally.entries
+            throw Failure(
+                .other,
+                code: "identityBelowFloor",
+                "Nothing was moved. The target remembers at most \(StoreLimits.seenRangesMax) ranges of sequence "
+                    + "numbers and \(StoreLimits.seenIncarnationsMax) incarnations of an origin. It would reject "
+                    + "\(counted(count, "write")) as older than those, the first at position \(first) of '\(region)', "
+                    + "and so could its receiver. To move all writes under new identities, add --as-new.",
+                next: Advice.typed(without: "--if-plan").replacing(" --skip-accepted", with: "") + " --as-new",
                 [("region", region.json), ("entries", count.json)]
             )
         }

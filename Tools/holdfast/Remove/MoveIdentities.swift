@@ -1,4 +1,5 @@
 import Holdfast
+import StoreTools
 
 /// The identities under which a move queues its writes, and the receipts by which a repeated move recognises them.
 ///
@@ -37,6 +38,17 @@ struct MoveIdentities {
         let numbers = receipt.tag.split(separator: " ").compactMap { UInt64($0) }
         guard numbers.count == 2, try numbers[0] == store.fingerprint(at: receipt.through, of: region) else { return }
         (verified, offsets.received) = (receipt, numbers[1])
+    }
+
+    /// Raises the numbers of the entries from `next` on above those that the target has `accepted`.
+    ///
+    /// An earlier move of the same queue can have used higher ones, if it ended at a later entry or left entries behind.
+    mutating func avoid(_ accepted: IdentitySet, _ targetChanges: RetainedChanges, from next: QueueEntry) {
+        // A target that keeps no receipts recognises a repeated batch only if it has the same numbers again.
+        guard let newOrigin, targetChanges.receipt(from: sourceName, to: targetQueue) != nil,
+            let highest = accepted.ranges(of: newOrigin).last?.sequence
+        else { return }
+        if highest >= next.position { offsets.others = max(offsets.others, highest - next.position + 1) }
     }
 
     /// The receipt for a batch that ends with `last`, and lies on one side of ``receivedThrough``.

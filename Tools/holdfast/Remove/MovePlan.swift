@@ -20,6 +20,8 @@ struct MovePlan {
     private(set) var tally = Tally()
     /// The writes that the target would ignore as duplicates although it may never have had them.
     private(set) var accepted = SelectedEntries()
+    /// The writes that the target would reject, because their identities are older than its deduplication window.
+    private(set) var forgotten = SelectedEntries()
     private(set) var findings = OrderFindings()
     /// The entries that `--drop-replaced` deletes.
     private(set) var dropped = SelectedEntries()
@@ -65,7 +67,7 @@ struct MovePlan {
         let (source, target) = (try sourceScan.queue(of: region), try targetScan.queue(of: targetRegion))
         (scan, self.source, self.target, self.asNew, self.policy) = (sourceScan, source, target, asNew, policy)
         (ids, self.through) = ((own.store, other.store), min(through ?? .max, source.end - 1))
-        let last = try sourceScan.lastEntry(in: source, through: self.through)
+        let last = try sourceScan.firstEntry(in: source, EntrySelection(to: self.through), reversed: true)
         identities = try MoveIdentities(source, in: own.store, last: last, to: target, asNew: asNew)
         let (ages, changes) = try here.withSnapshot { (view) throws(HoldfastError) in
             (try QueueAges(view, queue: source.row.number), view.retainedChanges())
@@ -83,10 +85,20 @@ struct MovePlan {
             finishedOpposite = receipt
         }
         try checkNoOppositeMove(changes)
-        let targetChanges = try there.withSnapshot { $0.retainedChanges() }
+        // One snapshot has both, because a concurrent run of this move changes them together.
+        let (targetChanges, accepted) = try there.withSnapshot { (view) throws(HoldfastError) in
+            (view.retainedChanges(), try view.acceptedIdentities(of: target.row.number))
+        }
+        seen = accepted
         hasSourceLostWrites = try here.withSnapshot { (view) throws(HoldfastError) in try view.hasLostWrites(region) }
         isTargetRestored = targetChanges.lastRestore != nil
         try identities.verify(targetChanges, against: region, in: here)
+        if asNew {
+            let rest = EntrySelection(from: identities.receivedThrough + 1)
+            if let next = try sourceScan.firstEntry(in: source, rest) {
+                identities.avoid(seen, targetChanges, from: next)
+            }
+        }
         if target.end > 1, source.row.entries > 0 { try readTarget(&targetScan) }
         try classify(targetChanges.departures[target.row.number])
     }
@@ -157,7 +169,6 @@ struct MovePlan {
 
     private mutating func readTarget(_ targetScan: inout QueueScan) throws {
         let queue = target.row.number
-        seen = try there.withSnapshot { (view) throws(HoldfastError) in try view.acceptedIdentities(of: queue) }
         let ages = try there.withSnapshot { (view) throws(HoldfastError) in try QueueAges(view, queue: queue) }
         var scan = scan
         try scan.forEach(in: source, EntrySelection()) { entry in
@@ -203,7 +214,7 @@ struct MovePlan {
         // The identities in a damaged block are unknown, so a receipt proves no delivery once the target has lost one.
         let received = target.row.counters.lost == 0 ? identities.receivedThrough : 0
         let parkedKeys = try parkedKeys()
-        var (scan, added) = (scan, Tally())
+        var (scan, added, window) = (scan, Tally(), DeduplicationWindow(seen))
         try scan.forEach(in: source, EntrySelection(to: through)) { entry in
             let (position, key, bytes) = (entry.position, entry.write.key, entry.write.rawBytes)
             let identity = identities.write(of: entry).identity
@@ -224,6 +235,7 @@ struct MovePlan {
             tally.add(bytes)
             if isNew {
                 added.add(bytes)
+                if !window.admit(identity), !held.contains(identity) { forgotten.add(position, rawBytes: bytes) }
             } else if !held.contains(identity), position > received || undelivered?.reason(of: identity) != nil {
                 accepted.add(position, rawBytes: bytes)
             }
@@ -257,12 +269,14 @@ struct MovePlan {
 }
 
 extension QueueScan {
-    fileprivate mutating func lastEntry(in queue: QueueReader, through position: UInt64) throws -> QueueEntry? {
-        var last: QueueEntry?
-        try forEach(in: queue, EntrySelection(to: position), reversed: true, reports: false) { entry in
-            last = entry
+    fileprivate mutating func firstEntry(in queue: QueueReader, _ selection: EntrySelection, reversed: Bool = false)
+        throws -> QueueEntry?
+    {
+        var first: QueueEntry?
+        try forEach(in: queue, selection, reversed: reversed, reports: false) { entry in
+            first = entry
             return false
         }
-        return last
+        return first
     }
 }

@@ -101,7 +101,7 @@ package struct SeenRanges: Sendable {
     }
 
     /// The highest incarnation and sequence that was accepted; nil if there is none.
-    var last: Number? { ranges.last.map { Number(incarnation: $0.incarnation, sequence: $0.last) } }
+    package var last: Number? { ranges.last.map { Number(incarnation: $0.incarnation, sequence: $0.last) } }
 
     /// How many identities are remembered.
     package var count: UInt64 { ranges.reduce(0) { $0 &+ ($1.last &- $1.first &+ 1) } }

@@ -1,4 +1,4 @@
-internal import RegionFailover
+package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
 
@@ -86,6 +86,17 @@ package struct IdentitySet: Sendable {
             ranges in
             ranges.map { IdentityRange(life.origin, life.incarnation, $0) }
         }
+    }
+
+    /// The ranges and the floor of one origin.
+    package func ranges(of origin: RegionID) -> SeenRanges {
+        var seen = SeenRanges(floor: floors[origin])
+        for life in ranges.keys.filter({ $0.origin == origin }).sorted(by: { $0.incarnation < $1.incarnation }) {
+            for range in ranges[life] ?? [] {
+                seen.load(incarnation: life.incarnation, first: range.lowerBound, last: range.upperBound)
+            }
+        }
+        return seen
     }
 
     /// Raises the floor of `origin`, to record that identities up to `floor` may have been evicted.
