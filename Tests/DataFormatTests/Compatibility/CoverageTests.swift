@@ -113,7 +113,7 @@ private struct FrameCodecs {
         // Raw, compressed and with a dictionary; and one with entries that are skipped.
         #expect(uses.blockFlags.isSuperset(of: [0, 1, 5]), "\(uses.blockFlags)")
         #expect(uses.blockFlags.contains { $0 & 2 != 0 }, "\(uses.blockFlags)")
-        #expect(uses.regionFlags == 127 && uses.overflows == Set(QueueLimits.Overflow.allCases))
+        #expect(uses.regionFlags == 255 && uses.overflows == Set(QueueLimits.Overflow.allCases))
         #expect(uses.lost == Set(LostRow.Reason.allCases))
         #expect(uses.causes == Set(DeadRow.Cause.allCases))
         #expect(uses.seen == ["r", "f"])
@@ -129,7 +129,7 @@ private struct FrameCodecs {
         #expect(uses.limitFlags == 3)
         // No program opens an incomplete store. `RetainedChanges` has rows with names of their own.
         let names = Set(Superblock.Name.allCases.map(\.rawValue)).subtracting(["incomplete"]).union([
-            "changes", "removals", "departures", "restores", "receipts", "requeues",
+            "changes", "removals", "departures", "restores", "receipts", "requeues", "~requeues", "marks",
         ])
         #expect(uses.superblock == names)
         #expect(uses.kinds == Set(OutstandingWrite.Kind.allCases))

@@ -70,6 +70,7 @@ struct FixtureMaker {
         try await makeLeft()
         try await makeRemoved()
         try await makeRequeued()
+        try await makeReadded()
         try await makeFailover()
         try await makeHistory()
         try await makeLeases()
@@ -261,6 +262,23 @@ struct FixtureMaker {
         _ = try await controller.retryDeadLetters("eu", .all)
         await controller.close()
         try keep("requeued", directory.appending("requeued"))
+    }
+
+    /// Continues with the store of ``makeRequeued()``: adds a region again, and queues writes that were exported.
+    private func makeReadded() async throws {
+        let controller = try await open("requeued")
+        try await controller.append(writes(1...3), to: "sa")
+        try await controller.acknowledge("sa", through: 3)
+        var configuration = controller.configuration
+        for regions in [["us", "eu", "ap"], Self.regions] {
+            configuration.regions = regions
+            _ = try await controller.configure(configuration)
+        }
+        let source = Provenance.exported(from: 2, of: "sa", enqueuedAt: Timestamp(milliseconds: 5000))
+        let requeue = Requeue(sources: [Requeue.Source(source, count: 2)])
+        _ = try await LocalQueues(controller).append(writes(2...4), to: ["sa"], as: requeue, ifEpoch: nil)
+        await controller.close()
+        try keep("readded", directory.appending("requeued"))
     }
 
     /// Appends from seventeen incarnations, so that the first is forgotten and becomes the floor.
