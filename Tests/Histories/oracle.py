@@ -66,6 +66,7 @@ class Account:
         self.seen_ahead: dict[Write, set[Write]] = {}  # The entries that the command which requeued a write could see.
         self.may_overflow = False  # The user has asked for dropOldest.
         self.is_marked = False
+        self.was_moved_from = False  # A move marks its source, and that mark is not passed on to a target.
         self.arrivals_seen = 0
         self.restart_order()
 

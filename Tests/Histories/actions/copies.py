@@ -3,8 +3,9 @@
 import pathlib
 import select
 
-from commands import Subcommand
+from commands import Result, Subcommand
 from deployment import REGIONS
+from entries import Queue, Write
 from session import Session
 from world import Backup
 
@@ -20,12 +21,45 @@ def check_backup(session: Session, path: str) -> bool:
 
 
 def load_dump(session: Session, dump: str, store: str) -> bool:
-    file = pathlib.Path(session.deployment.new_name("dump"))
-    file.write_text(dump)
-    result = session.run("holdfast load", store, file)
+    result = _load(session, dump, store)
     if not result.is_ok:
         session.outcome.violate("a dump does not load", result.errors)
     return result.is_ok and check_backup(session, store)
+
+
+def _load(session: Session, dump: str, store: str) -> Result:
+    file = pathlib.Path(session.deployment.new_name("dump"))
+    file.write_text(dump)
+    return session.run("holdfast load", store, file)
+
+
+def _copy_by_compaction(session: Session, path: str) -> Result:
+    return session.run("holdfast compact", session.node.directory, to=path)
+
+
+def _copy_by_dump(session: Session, path: str) -> Result:
+    dump = session.run("holdfast dump", session.node.directory)
+    return _load(session, dump.output, path) if dump.is_ok else dump
+
+
+def _copy_by_recovery(session: Session, path: str) -> Result:
+    backup = session.deployment.new_name("backup")
+    result = session.run("holdfast backup", to=backup)
+    return session.run("holdfast recover", backup, to=path) if result.is_ok else result
+
+
+# The ways to copy a running store, other than a backup, by the name of the action that then replaces the store.
+COPIERS = {
+    "replace the store with a compacted copy": _copy_by_compaction,
+    "replace the store with a loaded dump": _copy_by_dump,
+    "replace the store with a recovered backup": _copy_by_recovery,
+}
+
+
+def held_since(session: Session, before: dict[str, Queue]) -> dict[str, set[Write]]:
+    """The writes that each region has held since `before`, which a copy from that time must therefore contain."""
+    after = session.world.queues()
+    return {region: {*before[region].held.values()} & {*after[region].held.values()} for region in REGIONS}
 
 
 @action(Topic.RESTORES, "holdfast backup", weight=2)
@@ -33,9 +67,7 @@ def back_up(session: Session) -> None:
     world, path = session.world, session.deployment.new_name("backup")
     before = world.queues()
     if session.apply(session.command("holdfast backup", to=path)).is_ok and check_backup(session, path):
-        after = world.queues()
-        writes = {region: {*before[region].held.values()} & {*after[region].held.values()} for region in REGIONS}
-        world.backups.append(Backup(path, writes))
+        world.backups.append(Backup(path, held_since(session, before)))
 
 
 @action(Topic.MAINTENANCE, "POST /snapshot", "POST /check-digest", "POST /raise-version", setups=("replicas",))

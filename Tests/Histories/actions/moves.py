@@ -141,17 +141,25 @@ def _apply(session: Session, move: Move) -> Result:
     if "--drop-replaced" in words:
         notices.replaced_count += result.count("dropped") if has_finished else math.inf
     if has_finished:
-        _check_mark(session, move)
+        _check_marks(session, move, has_moved=result.count("moved") > 0)
     else:
         session.world.failed_moves.append(move)
+    session.world.oracle.accounts[move.source].was_moved_from = True
     return result
 
 
-def _check_mark(session: Session, move: Move) -> None:
+def _check_marks(session: Session, move: Move, has_moved: bool) -> None:
     is_cleared = session.notices(move.source).clears_mark or session.notices(move.target).clears_mark
-    if not session.world.oracle.accounts[move.source].is_marked or is_cleared or session.twist == Twist.BESIDE:
+    if is_cleared or session.twist == Twist.BESIDE:
         return
-    session.outcome.checked["resync mark"] += 1
-    rows = session.run("holdfast queues", SPARE if move.target == SPARE else session.node.url).rows
-    if any(row["region"] == move.target and not row["needsResync"] for row in rows):
+    source = session.world.oracle.accounts[move.source]
+    if has_moved and _lacks_mark(session, move.source):
+        session.outcome.violate("a move leaves its source unmarked", move.source)
+    if source.is_marked and not source.was_moved_from and _lacks_mark(session, move.target):
         session.outcome.violate("a move drops the resync mark", move.target)
+
+
+def _lacks_mark(session: Session, region: str) -> bool:
+    session.outcome.checked["resync mark"] += 1
+    rows = session.run("holdfast queues", SPARE if region == SPARE else session.node.url).rows
+    return any(row["region"] == region and not row["needsResync"] for row in rows)

@@ -11,9 +11,10 @@ from inventory import offers
 from session import Session
 from world import Backup, Copy
 
-from actions.copies import back_up, finish_readers, load_dump
+from actions.copies import COPIERS, back_up, finish_readers, held_since, load_dump
 from actions.failover import request_lease
 from actions.registry import ALONE, Topic, action
+from actions.writes import append_to, backlog
 
 INTERRUPTIBLE = frozenset({Twist.SIGNAL})
 
@@ -64,8 +65,11 @@ def restore(session: Session) -> None:
     if not world.backups:
         back_up(session)
         return
-    backup, before = session.dice.choice(world.backups), world.state()
-    is_replicated = session.action == "holdfast-node restore"
+    _restore(session, session.dice.choice(world.backups), is_replicated=session.action == "holdfast-node restore")
+
+
+def _restore(session: Session, backup: Backup, is_replicated: bool = False) -> None:
+    world, before = session.world, session.world.state()
     _stop(session)
     if not (store := _create_store(session, backup.path, before["epoch"], is_replicated)):
         _continue_on(session, None)
@@ -96,6 +100,24 @@ def _check_restored(session: Session, backup: Backup, last_primary: str) -> None
         # A region may lack the writes since the backup only if the store says so.
         account = world.oracle.accounts[region]
         account.owed = backup.writes[region] | (account.owed if region in trusted else set())
+
+
+@action(Topic.RESTORES, *COPIERS, twists=ALONE, setups=("local",))
+def replace_with_copy(session: Session) -> None:
+    """Copies the running store, which then accepts more writes. The operator restores the copy only if told to."""
+    world, path = session.world, session.deployment.new_disk()
+    before = world.queues()
+    if not (result := COPIERS[session.action](session, path)).is_ok:
+        return
+    copy = Backup(path, held_since(session, before))
+    append_to(session, [backlog(session)], 3)
+    session.outcome.checked["replaced store"] += 1
+    if result.fields.get("backedUpMs") or result.says("holdfast restore"):
+        _restore(session, copy)
+    else:
+        _stop(session)
+        _expect_log_reset(session)
+        _continue_on(session, path)
 
 
 @action(Topic.RESTORES, "roll back the node's store", twists=ALONE, weight=2)
