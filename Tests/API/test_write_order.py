@@ -2,6 +2,8 @@
 
 import json
 import pathlib
+import re
+import shlex
 import shutil
 import subprocess
 
@@ -91,8 +93,98 @@ class OrderTest(EditTest):
         self.assertEqual((result["heldBack"], code), (1, "partOfKey"))
         self.assertEqual((values(store), values(store, "ap")), ("deposit", "other"))
 
+    def test_under_park_key_the_advice_of_a_refused_retry_keeps_the_order(self) -> None:
+        store = self.store("store", puts("k=open", "a=other", "k=close"))
+        must("region", "replay", store, *EU, "--attempts-max", 1, "--exhausted", "parkKey")
+        must("park", store, *EU, "--position", 1, "--yes")
+        must(*shlex.split(refusal("dlq", "retry", store, *EU, "--all")["next"])[1:])
+        must("dlq", "retry", store, *EU, "--all")
+        self.assertEqual(values(store), "other open close")
+
+    def test_a_moved_write_is_older_than_a_later_new_one(self) -> None:
+        store = self.store("store", puts("k=old"))
+        must("move", self.store("other", puts("j=old")), *EU, "--to-store", store, "--yes")
+        must("move", store, *EU, "--to-region", "ap", "--yes")
+        must("park", store, "--region", "ap", "--all", "--yes")
+        append(store, puts("k=new", "j=new"), "ap")
+        self.assertEqual(must("dlq", "retry", store, "--region", "ap", "--all", "--drop-replaced")["dropped"], 2)
+        self.assertEqual(values(store, "ap"), "new new")
+
+    def test_a_write_that_was_accepted_elsewhere_first_replaces_no_other(self) -> None:
+        forwarded = json.loads(tool("drain", self.store("edge", puts("forwarded=old")), *EU).stdout)
+        dated = {"key": "dated", "value": "old", "timestampMs": 1000}
+        for start in self.local, self.replica:
+            node = start()
+            node.post("/configure", DEPLOYMENT)
+            node.post("/append?region=eu", puts("forwarded=new", "dated=new"))
+            for late in forwarded, dated:
+                node.post("/append?region=ap", late)
+            result, code = unfinished("move", node.url, *EU, "--to-region", "ap", "--drop-replaced", "--yes")
+            self.assertEqual((result["undecided"], code, values(node.url)), (2, "orderUnknown", "new new"))
+            node.stop()
+
+    def test_forwarded_writes_can_be_moved_and_retried_in_their_order(self) -> None:
+        hub, target = self.store("hub", puts("k=1")), self.store("target")
+        append(hub, tool("drain", self.store("edge", puts("k=2", "k=3")), *EU).stdout)
+        for through in 2, 3:
+            must("move", hub, *EU, "--to-store", target, "--through", through, "--yes")
+        must("park", target, *EU, "--all", "--yes")
+        must("dlq", "retry", target, *EU, "--all")
+        self.assertEqual(values(target), "1 2 3")
+
+    def test_append_as_new_does_not_compare_the_positions_of_two_queues(self) -> None:
+        store, target = self.store("store", puts("k=old")), self.store("target")
+        append(store, puts("k=new"), "ap")
+        must("move", store, *EU, "--to-region", "us", "--yes")
+        new, old = [tool("drain", store, "--region", region).stdout for region in ("ap", "us")]
+        outcomes = [tool("append", target, *EU, "--as-new", stdin=lines).returncode for lines in (new, old)]
+        self.assertEqual((outcomes, values(target)), ([0, 1], "new"))
+
+    def test_append_as_new_warns_of_dropped_writes_that_may_have_been_in_flight(self) -> None:
+        store, exported = self.store("store", puts("k=new")), tool("drain", self.store("other", puts("k=old")), *EU)
+        must("drop", store, *EU, "--all", "--yes")
+        self.assertIn("orderWarning", must("append", store, *EU, "--as-new", stdin=exported.stdout)[0])
+
+    def test_append_as_new_repeats_its_input_only_as_a_whole(self) -> None:
+        store = self.store("store", puts("k=1", "j=2", "k=3", "i=4"))
+        lines = tool("drain", store, *EU).stdout.splitlines(keepends=True)
+        for end, status, expected in (3, 0, "1 2 3"), (2, 1, "1 2 3"), (4, 0, "1 2 3 1 2 3 4"):
+            outcome = tool("append", store, *EU, "--as-new", "--batch", 1, stdin="".join(lines[:end]))
+            self.assertEqual((outcome.returncode, values(store)), (status, expected))
+
+    def test_a_retry_warns_of_the_writes_that_a_restore_has_hidden(self) -> None:
+        store = self.store("store", puts("k=old"))
+        must("park", store, *EU, "--all", "--yes")
+        must("restore", store, "--to", restored := self.directory / "restored", "--yes")
+        self.assertNotIn("orderWarning", must("dlq", "retry", store, *EU, "--all"))
+        self.assertIn("orderWarning", must("dlq", "retry", restored, *EU, "--all"))
+
 
 class ProgressTest(EditTest):
+    def test_append_as_new_can_be_resumed_and_uses_one_origin(self) -> None:
+        store = self.store("store", puts(*[f"k{n % 2}={n}" for n in range(8)], origin="us"))
+        drained = tool("drain", store, *EU).stdout
+        must("region", "limits", store, *EU, "--entries", 4)
+        command = [PROGRAMS / "holdfast", "append", store, *EU, "--as-new", "--batch=2", "--format=json"]
+        stopped = subprocess.run(
+            command, input=drained, env={"TMPDIR": self.directory}, capture_output=True, text=True, check=False
+        )
+        advice = re.findall(r'holdfast (append [^"]*)', stopped.stderr)
+        must("region", "limits", store, *EU, "--none")
+        self.assertEqual(tool(*shlex.split(advice[-1])).returncode, 0)
+        self.assertEqual((values(store), len(set(queued(store, field="origin")))), ("0 1 2 3 4 5 6 7", 1))
+
+    def test_a_queue_and_its_dead_letters_reach_a_region_that_takes_writes_meanwhile(self) -> None:
+        store = self.store("store", puts("import=1", "k=2", "other import=3", "j=4"))
+        must("park", store, *EU, "--position", 1, "--position", 3, "--yes")
+        for key in "k", "import":
+            append(store, puts(f"{key}=new"), "ap")
+            move = ["move", store, *EU, "--to-region", "ap", "--yes"]
+            self.assertEqual(refusal(*move)["code"], "replaced")
+            must(*move, "--drop-replaced")
+            tool("dlq", "retry", store, *EU, "--all")
+        self.assertEqual((values(store), values(store, "ap")), ("", "new 4 new 3"))
+
     def test_a_move_that_stops_at_a_limit_can_be_repeated(self) -> None:
         for flag in ["--drop-replaced", "--as-new"]:
             with self.subTest(flag):
@@ -192,12 +284,26 @@ class LastingFactsTest(EditTest):
             must("region", "add", node.url, *EU)
             node.post("/append?region=eu", writes([3, 4, 5]))
             late = "/acknowledge?region=eu&through=2"
-            self.assertEqual([node.ask("POST", late + more).status for more in ("", "&identity=us/1/2")], [409, 409])
-            self.assertEqual(refusal("ack", node.url, *EU, "--through", 2)["code"], "staleToken")
-            node.get("/batches?region=eu")
-            self.assertEqual(node.post(late).json["remaining"], 1)
-            self.assertEqual(must("ack", node.url, *EU, "--through", 3, "--identity", "us/1/5")["remaining"], 0)
+            self.assertEqual([node.post(late + more).json["remaining"] for more in ("", "&identity=us/1/2")], [3, 3])
+            self.assertEqual(must("ack", node.url, *EU, "--through", 2)["remaining"], 3)
+            self.assertEqual(queued(node.url, field="position"), [3, 4, 5])
+            self.assertEqual(must("ack", node.url, *EU, "--through", 5)["remaining"], 0)
             node.stop()
+
+    def test_a_move_marks_its_source_but_not_the_target_of_its_repetition(self) -> None:
+        for start in self.local, self.replica:
+            node = start()
+            node.post("/configure", DEPLOYMENT)
+            for number in 1, 2:
+                node.post("/append?region=eu", writes([number]))
+                self.assertTrue(must("move", node.url, *EU, "--to-region", "ap", "--yes")["sourceNeedsResync"])
+                self.assertEqual([row["region"] for row in must("queues", node.url) if row["needsResync"]], ["eu"])
+            node.stop()
+
+    def test_a_move_that_drops_all_writes_marks_its_source(self) -> None:
+        store = self.store("store", puts("k=old"))
+        append(store, puts("k=new"), "ap")
+        self.assertTrue(must("move", store, *EU, "--to-region", "ap", "--drop-replaced", "--yes")["sourceNeedsResync"])
 
     def test_the_resync_mark_follows_a_move_and_prevents_the_log(self) -> None:
         store, node = self.store("store"), self.replica()
