@@ -1,0 +1,61 @@
+"""A copy of a store that may have moved on is a backup, and every dump loads."""
+
+import json
+
+import xxhash
+from harness import DEPLOYMENT, tool, writes
+from test_queue_edits import EU, EditTest, append, must, queued
+
+
+class CopyTest(EditTest):
+    def is_writable(self, store: object) -> bool:
+        return tool("append", store, *EU, stdin=writes([99])).returncode == 0
+
+    def test_only_the_compacted_copy_of_a_closed_store_replaces_it(self) -> None:
+        node = self.local()
+        node.post("/configure", DEPLOYMENT)
+        node.post("/append?region=eu", writes([1, 2]))
+        self.assertIsNone(must("compact", node.directory, "--to", early := self.directory / "early")["takesPlaceOf"])
+        node.post("/append?region=eu", writes([3]))
+        node.stop()
+        must("compact", node.directory, "--to", late := self.directory / "late")
+        self.assertEqual((self.is_writable(early), self.is_writable(late), queued(late)), (False, True, [1, 2, 3, 99]))
+        must("restore", early, "--to", restored := self.directory / "restored", "--yes")
+        marked = [row["region"] for row in must("queues", restored) if row["needsResync"]]
+        self.assertEqual((queued(restored), marked), ([1, 2], ["ap", "eu"]))
+
+    def test_a_copy_of_a_backup_is_a_backup(self) -> None:
+        must("backup", self.store("store", writes([1])), "--to", backup := self.directory / "backup")
+        for command in "recover", "compact":
+            self.assertTrue(must(command, backup, "--to", copy := self.directory / command)["backedUpMs"])
+            self.assertEqual((self.is_writable(copy), queued(copy)), (False, [1]))
+
+    def test_a_load_gives_the_age_of_the_content(self) -> None:
+        store = self.store("store", writes([1]))
+        append(store, writes([2]))
+        result = must("load", loaded := self.directory / "loaded", stdin=tool("dump", store).stdout)
+        self.assertGreaterEqual(result["changedAtMs"], queued(store, field="enqueuedAtMs")[-1])
+        self.assertIn(f"holdfast restore {loaded}", result["warning"])
+        self.assertTrue(self.is_writable(loaded))
+
+
+class DumpTest(EditTest):
+    def test_a_reformatted_dump_with_several_lines_of_anchors_loads(self) -> None:
+        store = self.store("store", "".join(writes([n], "ab"[n % 2]) for n in range(1, 4201)))
+        must("drop", store, *EU, "--key", "a", "--yes")
+        rows = [json.loads(line) for line in tool("dump", store).stdout.splitlines()]
+        self.assertEqual((rows[0]["version"], sum("anchors" in row for row in rows)), (2, 2))
+        must("load", loaded := self.directory / "loaded", stdin="\n".join(json.dumps(r, sort_keys=True) for r in rows))
+        must("check", loaded, "--level", "deep")
+        self.assertEqual(must("digest", loaded)["digest"], must("digest", store)["digest"])
+
+    def test_a_header_that_lists_every_past_gap_loads(self) -> None:
+        """Releases up to 1.1.0 print such a header."""
+        store = self.store("store", writes([1]))
+        header, *rows, trailer = map(json.loads, tool("dump", store).stdout.splitlines())
+        header["regions"][0]["anchors"] += [{"before": n, "chain": "1" * 32} for n in range(2, 180_000)]
+        lines, digest = [json.dumps(row, separators=(",", ":")) for row in [header, *rows]], bytes(16)
+        for line in lines:
+            digest = xxhash.xxh3_128_digest(digest + line.encode())
+        dump = "\n".join([*lines, json.dumps(trailer | {"digest": digest.hex()})])
+        self.assertEqual(must("load", self.directory / "loaded", stdin=dump)["entries"], 1)
