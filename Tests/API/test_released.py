@@ -26,6 +26,11 @@ VARYING = re.compile(
     r"|pendingMs|slowOperations|slowMs|calmMs|failingMs)"
 )
 TOOL_ADVICE = "'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
+PARKING_ADVICE = (
+    "To keep all writes in their order, as 'parkKey' does, park the queued writes of these keys and retry again. A "
+    "running replay parks them by itself, so resume it if it is paused."
+)
+READDED = '"epoch":3,"actingPrimary":"us","regions":[{"region":"ap","role":"secondary","state":"healthy",'
 # Recorded texts that were changed on purpose, and what replaces each one.
 CHANGED: list[tuple[str, str]] = [
     ('"holdfast":"0.1.0"', '"holdfast":"VERSION"'),
@@ -51,6 +56,15 @@ CHANGED: list[tuple[str, str]] = [
         "queued. Wait until the region has received its queue, or raise the limit.",
     ),
     ('limit.","limit":"entries","path":"s"', f'limit. {TOOL_ADVICE}","limit":"entries","path":"s"'),
+    ("add 'force=true'.", f"add 'force=true'. {PARKING_ADVICE}"),
+    # A region that is added again continues above its old positions.
+    (f'{READDED}"head":1,"next":1', f'{READDED}"head":7,"next":7'),
+    # A move marks its source.
+    (
+        '"drained":7,"dropped":1,"dead":1,"retried":0,"lost":0,"attempts":0,"needsResync":false',
+        '"drained":7,"dropped":1,"dead":1,"retried":0,"lost":0,"attempts":0,"needsResync":true',
+    ),
+    ('UUID","by":"the tool"},', 'UUID","by":"the tool"},{"event":"resyncNeeded","region":"eu","atMs":"<int>"},'),
 ]
 # Steps in which 1.0.0 differs from e1bd97b6, whose recording stands. The changelog has an upgrade step for each reason.
 SUPERSEDED = {
