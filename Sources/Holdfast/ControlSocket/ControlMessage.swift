@@ -18,7 +18,7 @@ package struct ControlMessage: Sendable {
     package var kind: String
     package var members: JSONFields
     package var content = Content.none
-    /// Whether a decoded write had a position or an enqueue time, so that a queue has accepted it before.
+    /// Whether a decoded write had a position or an enqueue time, which shows that it comes from another queue.
     private(set) var hasOldWrites = false
 
     /// The newest protocol version that this build supports.

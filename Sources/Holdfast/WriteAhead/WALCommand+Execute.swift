@@ -142,7 +142,7 @@ extension StoreTransaction {
         if let (region, queue) = try firstBacklog(now: now) { throw .cannotStop(queue, of: region) }
         var events: [FailoverEvent] = []
         // After a restore, or a reset of a log that was in use, only the end of the reset would show which databases
-        // lack entries. If the primary has been replaced since the backup, it lacks entries too.
+        // lack entries. The backup's primary lacks entries too, if a failover has replaced it since.
         let isReplaced =
             version >= FailoverCommand.formerPrimaryMarkVersion && core.failover?.working.leases.awaitsPrimary == true
         if wal.head == nil, wal.isStale || wal.deployment != 0 || isReplaced {

@@ -51,7 +51,7 @@ package struct RequeueLog: Sendable, Hashable {
             guard runs[queue]?.last?.positions.upperBound ?? 0 < first else {
                 throw FormatError("the runs of requeued entries are out of order")
             }
-            // That release gives an entry its own position if it knows no earlier one.
+            // Release 1.1.0 encodes an unknown provenance as the entry's own position.
             if run.start == Provenance(queue: queue, position: first, isFirst: false) {
                 run.start = .unknown(at: first)
             }

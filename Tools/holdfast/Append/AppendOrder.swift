@@ -25,7 +25,7 @@ final class AppendOrder {
         var exported: [[UInt8]: Provenance] = [:]
         /// The highest exported position of those writes.
         var exportedThrough: UInt64 = 0
-        /// The input's writes that precede such a write, unless the input has repeated that one too, by key.
+        /// For each key, an input write that is older than the one in `exported`, until the input repeats that one.
         var overtaken: [[UInt8]: OldWrite] = [:]
     }
 
@@ -72,7 +72,7 @@ final class AppendOrder {
         try checkRepetition(progress: progress)
     }
 
-    /// Whether the writes that were checked last may only be queued if the input goes on to repeat their successors.
+    /// Whether piped writes must be buffered, because the input has not yet repeated the newer writes of their keys.
     var awaitsRepetition: Bool { !isFile && queued.contains { !$0.overtaken.isEmpty } }
 
     /// Throws if the input has repeated a write of an earlier run, but not that run's last write of the same key.
@@ -115,7 +115,7 @@ final class AppendOrder {
             queue.overtaken[write.key] = nil
             return .older
         }
-        // The input may be repeating an earlier run, and then ends with the same values. Only its rest can show that.
+        // This older write is harmless only if the rest of the input repeats the newer one, so defer the decision.
         queue.overtaken[write.key] = write
         return .older
     }

@@ -56,7 +56,7 @@ extension StoreView {
         return runs
     }
 
-    /// Whether a region is marked as needing a resync, for another reason than a move out of its queue.
+    /// Whether a region is marked as needing a resync for a reason other than a move out of its queue.
     package func hasLostWrites(_ region: RegionID) throws(HoldfastError) -> Bool {
         guard let row = try regionRow(region) else { throw .unknownRegion(region) }
         guard row.needsResync else { return false }
