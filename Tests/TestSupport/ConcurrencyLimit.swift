@@ -6,21 +6,53 @@ public import Testing
 /// Swift Testing starts all tests at once. Tests that open stores or start processes then compete for the processors
 /// and for the few threads of the cooperative pool, so each takes as long as the whole run and misses its timeouts.
 public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
-    /// A semaphore from which a task can take several slots, and which serves tasks in order of arrival.
-    private struct Pool {
-        private let turnstile = AsyncSemaphore(1)
-        private let slots = AsyncSemaphore(System.processors)
+    fileprivate enum Kind { case throttled, withServers, exclusive }
 
-        func with(_ count: Int, _ body: () async throws -> Void) async throws {
-            var taken = 0
-            defer { for _ in 0..<taken { slots.give() } }
-            try await turnstile.with {
-                while taken < count {
-                    try await slots.take()
-                    taken += 1
-                }
+    /// Admits tasks of one kind at a time, so that a test whose servers have short timeouts never runs beside one that
+    /// keeps the processors busy.
+    private actor Pool {
+        private var running: (kind: Kind, count: Int) = (.throttled, 0)
+        private var waiting: [(kind: Kind, continuation: CheckedContinuation<Void, Never>)] = []
+
+        private static func capacity(for kind: Kind) -> Int {
+            switch kind {
+            case .throttled: System.processors
+            case .withServers: System.processors + 1
+            case .exclusive: 1
             }
-            try await body()
+        }
+
+        nonisolated func with(_ kind: Kind, _ body: () async throws -> Void) async throws {
+            await enter(kind)
+            var failure: (any Error)?
+            do { try await body() } catch { failure = error }
+            await leave()
+            if let failure { throw failure }
+        }
+
+        private func enter(_ kind: Kind) async {
+            await withCheckedContinuation { continuation in
+                waiting.append((kind, continuation))
+                admit()
+            }
+        }
+
+        private func leave() {
+            running.count -= 1
+            admit()
+        }
+
+        /// The kind changes only when no task of the running kind is left, which keeps all slots in use until then.
+        private func admit() {
+            if running.count == 0, !waiting.contains(where: { $0.kind == running.kind }), let first = waiting.first {
+                running.kind = first.kind
+            }
+            while running.count < Self.capacity(for: running.kind),
+                let next = waiting.firstIndex(where: { $0.kind == running.kind })
+            {
+                running.count += 1
+                waiting.remove(at: next).continuation.resume()
+            }
         }
     }
 
@@ -29,8 +61,7 @@ public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
     private static let suites = Pool()
     private static let cases = Pool()
 
-    /// The number of slots that a test takes; there is one slot per processor.
-    fileprivate let weight: Int
+    fileprivate let kind: Kind
 
     /// The limit of a suite applies to each of its tests.
     public var isRecursive: Bool { true }
@@ -47,9 +78,9 @@ public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
         performing function: @Sendable @concurrent () async throws -> Void
     ) async throws {
         if test.isSuite {
-            try await Self.suites.with(weight) { try await ProcessOwner().run { try await function() } }
+            try await Self.suites.with(kind) { try await ProcessOwner().run { try await function() } }
         } else {
-            try await Self.cases.with(weight) {
+            try await Self.cases.with(kind) {
                 let start = ContinuousClock.now
                 defer { Self.record(start.duration(to: .now), of: test) }
                 try await Timeout.enforce(Timeout.duration(of: test), name: "\(test.id)", on: function)
@@ -66,8 +97,12 @@ public struct ConcurrencyLimit: SuiteTrait, TestTrait, TestScoping {
 
 extension Trait where Self == ConcurrencyLimit {
     /// Runs at most one test per processor.
-    public static var throttled: Self { Self(weight: 1) }
+    public static var throttled: Self { Self(kind: .throttled) }
 
-    /// Runs each test alone, for suites whose servers have short timeouts.
-    public static var exclusive: Self { Self(weight: System.processors) }
+    /// Runs a few tests at a time, and only beside each other, for suites that mostly wait for servers with short
+    /// timeouts.
+    public static var withServers: Self { Self(kind: .withServers) }
+
+    /// Runs each test alone, for suites that block the threads of the cooperative pool.
+    public static var exclusive: Self { Self(kind: .exclusive) }
 }

@@ -7,7 +7,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("Access to the HTTP API", .serialized, .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("Access to the HTTP API", .serialized, .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct AccessTests {
     private static func write(_ sequence: Int) -> [String] {
         ["-d", #"{"origin":"us","incarnation":1,"sequence":\#(sequence),"key":"k","value":"v"}"#]

@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// What operators and their alerts see of a cluster that needs help.
-@Suite("Alerts of holdfast-node", .serialized, .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("Alerts of holdfast-node", .serialized, .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct AlertTests {
     private struct Status: Decodable {
         struct Problem: Decodable {

@@ -30,7 +30,7 @@ private struct MeasuredNode {
     }
 }
 
-@Suite("Replicas behind a bad network", .serialized, .exclusive, .integration(needs: "etcd")) struct BadNetworkTests {
+@Suite("Replicas behind a bad network", .serialized, .withServers, .integration(needs: "etcd")) struct BadNetworkTests {
     private static let seconds = Rounds.count(10, variable: "HOLDFAST_NETWORK_SECONDS")
     private static let seed = Rounds.seed(1)
     /// The commands for a relay, with those that end the fault.

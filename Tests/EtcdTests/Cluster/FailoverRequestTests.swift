@@ -5,7 +5,7 @@ import Foundation
 import RegionFailover
 import Testing
 
-@Suite("A failover by HTTP", .serialized, .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("A failover by HTTP", .serialized, .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct FailoverRequestTests {
     private struct Plan: Decodable {
         struct Region: Decodable {

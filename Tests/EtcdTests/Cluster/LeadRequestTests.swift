@@ -10,7 +10,7 @@ import Testing
     "Leases by HTTP, and a proxy that follows the lead",
     .serialized,
     .timeout(minutes: 5),
-    .exclusive,
+    .withServers,
     .integration(needs: "etcd")
 )
 struct LeadRequestTests {

@@ -7,7 +7,7 @@ import RegionFailover
 import ReplayFormat
 import Testing
 
-@Suite("Replicas as processes, on a real etcd", .serialized, .exclusive, .integration(needs: "etcd"))
+@Suite("Replicas as processes, on a real etcd", .serialized, .withServers, .integration(needs: "etcd"))
 struct NemesisTests {
     private static let rounds = Rounds.count(1, variable: "HOLDFAST_NEMESIS_ROUNDS")
     private static let seeds = (1...UInt64(rounds)).map(Rounds.seed)

@@ -9,7 +9,7 @@ import ServerAPI
 import TestSupport
 import Testing
 
-@Suite("A replica as a process", .serialized, .timeout(minutes: 10), .exclusive, .integration(needs: "etcd"))
+@Suite("A replica as a process", .serialized, .timeout(minutes: 10), .withServers, .integration(needs: "etcd"))
 struct NodeTests {
     private static let deployment = #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000}"#
 

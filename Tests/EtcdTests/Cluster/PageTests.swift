@@ -4,7 +4,7 @@ import HoldfastTesting
 import TestSupport
 import Testing
 
-@Suite("The commands in the guide 'Run on etcd'", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("The commands in the guide 'Run on etcd'", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct PageTests {
     /// The commands of a chapter.
     private func commands(_ chapter: String) throws -> String {

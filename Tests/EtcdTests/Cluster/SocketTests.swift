@@ -7,7 +7,7 @@ import Testing
     "The tool on the directory of a replica",
     .serialized,
     .timeout(minutes: 5),
-    .exclusive,
+    .withServers,
     .integration(needs: "etcd")
 ) struct SocketTests {
     @Test("each change goes through the log, and the next subcommand sees it") func subcommands() async throws {

@@ -7,7 +7,7 @@ import Testing
 @Suite(
     "The status page in a browser",
     .timeout(minutes: 10),
-    .exclusive,
+    .withServers,
     .integration(needs: "etcd, Chromium and Python's selenium")
 ) struct StatusPageTests {
     /// The output of `browser.py`.

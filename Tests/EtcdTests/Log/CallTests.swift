@@ -7,7 +7,7 @@ import NIOCore
 import NIOEmbedded
 import Testing
 
-@Suite("Calls to a member of etcd", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("Calls to a member of etcd", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct CallTests {
     private static func frame(type: UInt8, flags: UInt8, _ payload: [UInt8]) -> [UInt8] {
         [0, UInt8(payload.count >> 8), UInt8(payload.count & 255), type, flags, 0, 0, 0, 1] + payload

@@ -11,7 +11,7 @@ import Testing
 
 /// One cluster for all cases of a suite, which ends with the suite; each case has a prefix, and so a log, of its own.
 ///
-/// This trait must follow `.exclusive`, which provides the suite's `ProcessOwner`.
+/// This trait must follow `.withServers`, which provides the suite's `ProcessOwner`.
 private struct OneCluster: SuiteTrait, TestScoping {
     @TaskLocal private static var cluster: EtcdCluster?
     private static let number = Lock(0)
@@ -34,7 +34,7 @@ private struct OneCluster: SuiteTrait, TestScoping {
     }
 }
 
-@Suite("The log on etcd", .serialized, .exclusive, OneCluster(), .integration(needs: "etcd"))
+@Suite("The log on etcd", .serialized, .withServers, OneCluster(), .integration(needs: "etcd"))
 struct EtcdConformanceTests {
     static let conformance = ReplicatedLogConformance { try OneCluster.freshLog() }
 

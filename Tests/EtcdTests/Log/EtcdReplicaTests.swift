@@ -8,7 +8,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("Replicas on a real etcd", .serialized, .exclusive, .integration(needs: "etcd")) struct EtcdReplicaTests {
+@Suite("Replicas on a real etcd", .serialized, .withServers, .integration(needs: "etcd")) struct EtcdReplicaTests {
     static func options(_ name: String) -> ReplicaOptions {
         var options = ReplicaOptions(name: name)
         options.maintenanceMilliseconds = 100

@@ -13,7 +13,7 @@ private enum Outcome: Sendable {
     case notThere
 }
 
-@Suite("An etcd member that fails", .timeout(minutes: 10), .exclusive, .integration(needs: "etcd"))
+@Suite("An etcd member that fails", .timeout(minutes: 10), .withServers, .integration(needs: "etcd"))
 struct FailureTests {
     /// Proposes commands one after another until `isOver`, and repeats each until it is in the log.
     private func keepProposing(_ log: EtcdLog, until isOver: Watched<Bool>) async throws -> [UInt64: [UInt8]] {

@@ -10,7 +10,7 @@ private func waitForCancellation() async throws {
     while true { try await Task.sleep(for: .seconds(3600)) }
 }
 
-@Suite("Leadership through etcd", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("Leadership through etcd", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct LeadTests {
     @Test("only one member leads at a time, and when it ends the next one leads")
     func one() async throws {

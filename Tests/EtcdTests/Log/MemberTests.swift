@@ -6,7 +6,7 @@ import RaftApply
 import ReplayStore
 import Testing
 
-@Suite("Data that members share through etcd", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("Data that members share through etcd", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct MemberTests {
     private func manifest(_ index: UInt64, member: String = "a") -> SnapshotManifest {
         SnapshotManifest(

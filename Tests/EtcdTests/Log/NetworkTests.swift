@@ -14,7 +14,7 @@ extension EtcdCluster {
     }
 }
 
-@Suite("A bad network on the way to etcd", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("A bad network on the way to etcd", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct NetworkTests {
     @Test("if no file descriptor is free, a call fails with the reason, and a later call succeeds")
     func descriptors() async throws {

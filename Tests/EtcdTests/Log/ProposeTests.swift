@@ -6,7 +6,7 @@ import RaftApply
 import ReplayStore
 import Testing
 
-@Suite("Proposals on a real etcd", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("Proposals on a real etcd", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct ProposeTests {
     @Test("proposals appear in order, once for each identity, with rising indices")
     func order() async throws {

@@ -5,7 +5,7 @@ import RaftApply
 import ReplayStore
 import Testing
 
-@Suite("etcd behind a proxy, and in another version", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("etcd behind a proxy, and in another version", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct ProxyTests {
     /// Proposes, reads, leads, reports and trims, as replicas do.
     private func use(_ log: EtcdLog) async throws {

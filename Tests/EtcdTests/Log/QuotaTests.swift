@@ -8,7 +8,7 @@ import ReplayStore
 import TestSupport
 import Testing
 
-@Suite("A replica on an etcd with little space", .timeout(minutes: 10), .exclusive, .integration(needs: "etcd"))
+@Suite("A replica on an etcd with little space", .timeout(minutes: 10), .withServers, .integration(needs: "etcd"))
 struct QuotaTests {
     private static let quota = 16 << 20
 

@@ -5,7 +5,7 @@ import RaftApply
 import ReplayStore
 import Testing
 
-@Suite("Members of etcd that are replaced", .timeout(minutes: 10), .exclusive, .integration(needs: "etcd"))
+@Suite("Members of etcd that are replaced", .timeout(minutes: 10), .withServers, .integration(needs: "etcd"))
 struct ReplacementTests {
     @Test("a log that knows only the first members finds those that have replaced them, and misses no entry")
     func all() async throws {

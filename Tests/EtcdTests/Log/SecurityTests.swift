@@ -5,7 +5,7 @@ import RaftApply
 import ReplayStore
 import Testing
 
-@Suite("An etcd cluster with access control", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("An etcd cluster with access control", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct SecurityTests {
     @Test("a cluster accepts only certificates that its authority has signed")
     func certificates() async throws {

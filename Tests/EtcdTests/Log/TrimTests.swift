@@ -6,7 +6,7 @@ import RaftApply
 import ReplayStore
 import Testing
 
-@Suite("A trimmed log", .timeout(minutes: 10), .exclusive, .integration(needs: "etcd"))
+@Suite("A trimmed log", .timeout(minutes: 10), .withServers, .integration(needs: "etcd"))
 struct TrimTests {
     private func propose(_ count: Int, _ log: EtcdLog, session: UInt64 = 1, size: Int = 64) async throws -> [UInt64] {
         var indices: [UInt64] = []

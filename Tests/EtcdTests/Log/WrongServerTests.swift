@@ -4,7 +4,7 @@ import TestSupport
 import ReplayStore
 import Testing
 
-@Suite("Wrong settings for etcd", .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("Wrong settings for etcd", .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct WrongServerTests {
     /// The message of the error of a read.
     private func message(_ configuration: EtcdConfiguration) async throws -> String {

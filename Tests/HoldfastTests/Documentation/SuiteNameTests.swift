@@ -27,7 +27,7 @@ import Testing
         let files = try FileManager.default.subpathsOfDirectory(atPath: Tool.source("Tests").path)
         for file in files where file.hasSuffix("Tests.swift") && !file.hasPrefix("RegionFailoverTests/") {
             let text = try String(contentsOf: Tool.source("Tests/\(file)"), encoding: .utf8)
-            let isLimited = text.contains(".throttled") || text.contains(".exclusive")
+            let isLimited = [".throttled", ".withServers", ".exclusive"].contains { text.contains($0) }
             #expect(isLimited, "add the trait .throttled to the suite in \(file)")
         }
     }
