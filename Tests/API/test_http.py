@@ -10,6 +10,7 @@ import select
 import signal
 import socket
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import DEPLOYMENT, SEED, THOROUGH, Node, ProgramTest, Sickness, until, writes
@@ -48,7 +49,8 @@ class HTTPTest(ProgramTest):
         for connection, message, cut in cuts:
             connection.send(message[:cut])
         for connection, message, cut in cuts:
-            self.assertEqual(connection.reply().status, 408)
+            reply = connection.reply()
+            self.assertEqual((reply.status, b"--http-stall" in reply.body), (408, True))
             connection.send(message[cut:] + message)
             connection.close()
         self.assertEqual(self.final_count(), 0)
@@ -95,6 +97,88 @@ class HTTPTest(ProgramTest):
         connection.send(request("GET /state", b"", *UPGRADE) + request(APPEND, WRITE, *UPGRADE) * 2)
         self.assertEqual([connection.reply().status for _ in range(3)], [200] * 3)
         self.assertEqual(self.node.queue("eu")["accepted"], 2)
+
+    def test_a_target_may_be_a_whole_url_and_a_body_may_be_chunked(self) -> None:
+        self.start()
+        connection = self.connect()
+        self.assertIn(b'"actingPrimary":"us"', connection.ask("GET http://127.0.0.1/state?consistency=local").body)
+        connection.send(f"{HEAD}Transfer-Encoding: chunked\r\n\r\n{len(WRITE):x}\r\n".encode() + WRITE)
+        connection.send(b"\r\n0\r\n\r\n")
+        self.assertIn(b'"accepted":1', connection.reply().body)
+
+    def test_a_response_does_not_wait_for_the_acknowledgement_of_its_head(self) -> None:
+        self.start()
+        connection, seconds = self.connect(), []
+        for _ in range(40):
+            began = time.monotonic()
+            connection.ask("GET /health")
+            seconds.append(time.monotonic() - began)
+        # On a warm connection, a delayed acknowledgement would add 40 ms to every one of them.
+        self.assertLess(min(seconds[20:]), 0.03, seconds)
+
+    def test_a_client_is_asked_for_its_body_unless_that_is_too_large(self) -> None:
+        self.start()
+        connection = self.connect()
+        connection.begin(APPEND, WRITE)
+        connection.send(WRITE)
+        self.assertIn(b'"accepted":1', connection.reply().body)
+        connection.send(f"{HEAD}Expect: 100-continue\r\nContent-Length: {(96 << 20) + 1}\r\n\r\n".encode())
+        self.assertEqual(connection.reply().status, 413)
+
+    def test_a_body_above_the_limit_gets_413_even_if_the_client_sends_it(self) -> None:
+        node, body = self.start(), self.directory / "body"
+        body.touch()
+        os.truncate(body, (96 << 20) + 1)
+        for field in "Expect:", "Transfer-Encoding: chunked":
+            command = ["curl", "-sw", " %{http_code}", "--noproxy", "*", "-H", field, "--data-binary", f"@{body}"]
+            ended = subprocess.run([*command, f"{node.url}/append?region=eu"], capture_output=True, check=False)
+            self.assertRegex(ended.stdout, rb"(?s)100663296 bytes.* 413$")
+
+    def test_a_body_that_ends_early_changes_nothing(self) -> None:
+        self.start()
+        length = f"{HEAD}Content-Length: {len(WRITE) + 1}\r\n\r\n".encode() + WRITE
+        chunked = f"{HEAD}Transfer-Encoding: chunked\r\n\r\n{len(WRITE):x}\r\n".encode() + WRITE + b"\r\n"
+        for message in length, chunked:
+            half_closed, closed = self.connect(), self.connect()
+            for connection in half_closed, closed:
+                connection.send(message)
+            closed.close()
+            half_closed.socket.shutdown(socket.SHUT_WR)
+            self.assertNotIn(b"accepted", half_closed.rest())
+        self.assertEqual(self.final_count(), 0)
+
+    def test_a_web_page_cannot_make_a_browser_send_commands(self) -> None:
+        port = self.start().port
+
+        def fail(host: str, *fields: str) -> int:
+            connection = self.connect()
+            head = ["POST /fail?region=us&epoch=9 HTTP/1.1", f"Host: {host}", "Content-Length: 0", *fields]
+            connection.send("\r\n".join([*head, "", ""]).encode())
+            return connection.reply().status
+
+        own = f"127.0.0.1:{port}"
+        for origin in "http://page.example", "null", "http://127.0.0.1:1", f"http://127.0.0.1.page.example:{port}":
+            self.assertEqual(fail(own, f"Origin: {origin}"), 403, origin)
+        # The owner of a page can let its name lead to this machine.
+        self.assertEqual(fail(f"page.example:{port}", f"Origin: http://page.example:{port}"), 403)
+        self.assertEqual([fail(f"page.example:{port}"), fail("localhost.page.example")], [403, 403])
+        # The epoch is wrong, so a request that is let in gets 409.
+        self.assertEqual(fail(own, f"Origin: http://{own}"), 409)
+        for host in "127.0.0.1", f"[::1]:{port}", f"localhost:{port}", socket.gethostname():
+            self.assertEqual(fail(host), 409, host)
+
+    def test_the_node_exits_normally_while_connections_arrive_and_a_request_waits(self) -> None:
+        node = self.start()
+        for _ in range(6):
+            self.connect().send(request("GET /lead?after=9"))
+            # The stopped process finds the signal and the connections at the same moment.
+            node.process.send_signal(signal.SIGSTOP)
+            connections = [self.connect() for _ in range(100)]
+            node.process.send_signal(signal.SIGTERM)
+            self.assertEqual(node.stop(signal.SIGCONT), 0, node.log[-2000:])
+            for connection in connections:
+                connection.close()
+            node.start()
 
     def test_an_empty_line_begins_no_request_and_responses_have_a_date(self) -> None:
         self.start("--http-stall", 1)

@@ -53,24 +53,15 @@ final class Conversation: Sendable {
         }
     }
 
-    /// Sends no more; the node can still answer.
-    func finish() { shutdown(socket, Int32(SHUT_WR)) }
-
-    /// Everything that arrives until `isEnough`, the end of the connection, or a timeout.
-    func hear(until isEnough: (Data) -> Bool = { _ in false }) -> Data {
+    /// Everything that arrives until the end of the connection, or a timeout.
+    func hear() -> Data {
         var all = Data()
-        while !isEnough(all) {
+        while true {
             var piece = [UInt8](repeating: 0, count: 64 << 10)
             let got = unsafe piece.withUnsafeMutableBytes { unsafe recv(socket, $0.baseAddress, $0.count, 0) }
-            guard got > 0 else { break }
+            guard got > 0 else { return all }
             all += piece[..<got]
         }
-        return all
-    }
-
-    /// The text that arrives until `end` is part of it.
-    func hear(_ end: String) -> String {
-        String(decoding: hear { $0.range(of: Data(end.utf8)) != nil }, as: UTF8.self)
     }
 }
 #endif

@@ -40,34 +40,11 @@ enum NodeClient {
             conversation.say(head + body)
             return conversation.hear()
         }
-        return bytes.flatMap { answer($0, isHead: method == "HEAD") }
+        return bytes.flatMap { answer($0) }
     }
 
-    /// Sends a text unchanged, and returns all bytes until the node closes the connection.
-    static func exchange(_ port: UInt16, text: String) async -> String {
-        let bytes = await Conversation.hold(port) { conversation in
-            conversation.say(text)
-            return conversation.hear()
-        }
-        return String(decoding: bytes ?? Data(), as: UTF8.self)
-    }
-
-    /// Sends a request repeatedly on one connection, and returns the milliseconds that each answer took.
-    static func milliseconds(_ port: UInt16, _ path: String, times: Int) async -> [Double] {
-        await Conversation.hold(port) { conversation in
-            var taken: [Double] = []
-            for _ in 0..<times {
-                let begun = ContinuousClock.now
-                conversation.say("GET \(path) HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
-                guard !conversation.hear(until: { answer($0, isHead: false) != nil }).isEmpty else { break }
-                taken.append((ContinuousClock.now - begun) / .milliseconds(1))
-            }
-            return taken
-        } ?? []
-    }
-
-    /// The answer, if it is complete; an answer to `HEAD` has no body.
-    private static func answer(_ bytes: Data, isHead: Bool) -> Answer? {
+    /// The answer, if it is complete.
+    private static func answer(_ bytes: Data) -> Answer? {
         guard let end = bytes.range(of: Data("\r\n\r\n".utf8)) else { return nil }
         let lines = String(decoding: bytes[..<end.lowerBound], as: UTF8.self).split(separator: "\r\n")
         let words = lines.first?.split(separator: " ") ?? []
@@ -75,7 +52,7 @@ enum NodeClient {
         let length = lines.first { $0.lowercased().hasPrefix("content-length:") }
             .flatMap { Int($0.split(separator: ":")[1].trimmingCharacters(in: .whitespaces)) }
         let body = Data(bytes[end.upperBound...])
-        guard isHead || length == nil || length == body.count else { return nil }
+        guard length == nil || length == body.count else { return nil }
         return Answer(status: status, body: body)
     }
 }

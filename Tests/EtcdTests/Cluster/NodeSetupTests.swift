@@ -10,7 +10,7 @@ import Testing
     "A replica in real setups",
     .serialized,
     .timeout(minutes: 5),
-    .exclusive,
+    .withServers,
     .integration(needs: "etcd and nginx")
 )
 struct NodeSetupTests {
@@ -21,6 +21,29 @@ struct NodeSetupTests {
         let node = [Tool.path("holdfast-node"), directory.appending("r"), "--name", "r"]
         // A replica that starts in spite of a fault would wait for etcd forever.
         return try Tool.run(["20"] + node + options, program: "/usr/bin/timeout")
+    }
+
+    @Test("an invalid name is refused before anything is created") func name() async throws {
+        let directory = try TemporaryDirectory()
+        let words = [directory.appending("r"), "--name", "r 1", "--etcd", "127.0.0.1:\(try LoopbackPort.free())"]
+        let outcome = try await Tool.runBeside(words, program: Tool.path("holdfast-node"))
+        #expect(
+            outcome.status == 64 && outcome.errorOutput.contains("--name")
+                && !FileSystem.exists(directory.appending("r"))
+        )
+    }
+
+    @Test("a key for etcd without its certificate is refused, so that nothing is sent unencrypted")
+    func keyAlone() async throws {
+        let directory = try TemporaryDirectory()
+        let words = [directory.appending("r"), "--name", "r1", "--etcd", "127.0.0.1:\(try LoopbackPort.free())"]
+        let key = ["--key", directory.appending("key.pem"), "--listen", "127.0.0.1:\(try LoopbackPort.free())"]
+        // A node that accepts the options waits for etcd without end.
+        let outcome = try await Tool.runBeside(
+            ["20", Tool.path("holdfast-node")] + words + key,
+            program: "/usr/bin/timeout"
+        )
+        #expect(outcome.status != 0 && outcome.errorOutput.contains("give both or neither"), "\(outcome.errorOutput)")
     }
 
     @Test("the tool reads every acknowledged write, and says when the replica cannot confirm that") func reads()

@@ -6,7 +6,7 @@ import Platform
 import TestSupport
 import Testing
 
-@Suite("Operating holdfast-node", .serialized, .timeout(minutes: 5), .exclusive, .integration(needs: "etcd"))
+@Suite("Operating holdfast-node", .serialized, .timeout(minutes: 5), .withServers, .integration(needs: "etcd"))
 struct OperatingTests {
     private static let deployment = #"{"local":"us","regions":["us","eu"],"suspectAfterMs":3600000}"#
 
@@ -30,16 +30,6 @@ struct OperatingTests {
             await Task.yield()
         }
         throw NodeCluster.Failure(description: "\(path) never came to that: \(last)")
-    }
-
-    @Test("the HTTP API answers at once on a kept-alive connection") func keptAlive() async throws {
-        let cluster = try await NodeCluster(members: 1, replicas: 1)
-        let taken = await NodeClient.milliseconds(cluster.nodes[0].port, "/health", times: 40)
-        #expect(taken.count == 40)
-        // If the body waited for the client to acknowledge the head, each answer on a warm connection would take 40 ms
-        // longer.
-        let fastest = try #require(taken.suffix(20).min())
-        #expect(fastest < 30, "\(taken)")
     }
 
     @Test("a node reports the write that a region refuses, and the operator can park it and send it again")
@@ -231,32 +221,6 @@ struct OperatingTests {
         try cluster.nodes[0].start()
         try await cluster.waitUntilReady()
         try await cluster.ask(0, "POST", "/configure", Self.deployment)
-    }
-
-    @Test("the HTTP API accepts HEAD and chunked bodies, and never reads a refused body as a request")
-    func requests() async throws {
-        let cluster = try await NodeCluster(members: 1, replicas: 1)
-        try await cluster.ask(0, "POST", "/configure", Self.deployment)
-        let port = cluster.nodes[0].port
-        let head = await NodeClient.ask(port, "HEAD", "/health")
-        #expect(head?.status == 200)
-        #expect(head?.body.isEmpty == true)
-        let write = Self.write(1)
-        let chunked = await NodeClient.exchange(
-            port,
-            text:
-                "POST /append?region=eu HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n"
-                + "\(String(write.utf8.count, radix: 16))\r\n\(write)\r\n0\r\n\r\n"
-        )
-        #expect(chunked.contains(#""accepted":1"#), "\(chunked)")
-        let refused = await NodeClient.exchange(
-            port,
-            text: "POST /append?region=eu HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 200000000\r\n\r\n"
-                + "POST /fail?region=us HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 0\r\n\r\n"
-        )
-        #expect(refused.hasPrefix("HTTP/1.1 413 "))
-        #expect(refused.ranges(of: "HTTP/1.1").count == 1, "\(refused)")
-        #expect(try await text(cluster, "GET", "/state").contains(#""epoch":1,"#))
     }
 
     @Test("the metrics count failovers by reason, and show the leader and each replica's lag")
