@@ -263,20 +263,20 @@ package final class ControlSession: Sendable {
             let loan = try target.board.lend(region, interrupts: interrupts, target.signal)
             loans.withLock { $0[region] = loan }
         }
-        let end = System.elapsedMilliseconds + wait
+        let end = target.source.elapsedMilliseconds + wait
         while true {
             let version = target.signal.version(of: region)
             try target.store.checkUsable()
             if !interrupts { try target.store.checkClaim(region) }
             var head = try await target.readHead(region, from: from, entriesMax: max(1, entries), bytesMax: bytes)
             if entries == 0 || !interrupts && target.board.isInterrupted(region) { head.entries = QueueEntries() }
-            let left = end - System.elapsedMilliseconds
+            let left = end - target.source.elapsedMilliseconds
             guard head.entries.isEmpty, left > 0, !Task.isCancelled else {
                 let sent = SentBatch(queue: head.queue, entries: UInt32(head.entries.count), goneBefore: head.gone)
                 let members: JSONFields = ["region": region, "epoch": target.store.epoch, "batch": sent.members]
                 return ControlMessage("ok", members, .entries(head.entries))
             }
-            await target.signal.wait(for: region, after: version, atMost: left)
+            await target.signal.wait(for: region, after: version, atMost: left, by: target.source.polling)
         }
     }
 }

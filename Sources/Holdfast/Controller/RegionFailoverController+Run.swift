@@ -71,7 +71,7 @@ extension RegionFailoverController {
             let machine = failover.committed
             var left = machine.millisecondsUntilTick(now: self.now)
             while left > 0, configuration == machine.configuration, !Task.isCancelled {
-                try? await Task.sleep(for: .milliseconds(min(left, 500)))
+                try? await clock.source.polling.sleep(milliseconds: min(left, 500))
                 left -= 500
             }
             if Task.isCancelled { return nil }

@@ -53,14 +53,15 @@ extension ControlTarget {
 
     /// Long-polls for the primary: returns once the epoch exceeds `epoch`, or when the timeout expires.
     package func lead(after epoch: UInt64?, within milliseconds: Int64) async throws(HoldfastError) -> Lead {
-        let end = System.elapsedMilliseconds + milliseconds
+        let end = source.elapsedMilliseconds + milliseconds
         while true {
             let version = leases.promotions.version(of: nil)
-            let (lead, left) = (Lead(try present()), end - System.elapsedMilliseconds)
+            let (lead, left) = (Lead(try present()), end - source.elapsedMilliseconds)
             // Compare with `<=`, because a lagging replica can have a lower epoch than the caller has seen.
             guard let epoch, lead.epoch <= epoch, left > 0, !Task.isCancelled else { return lead }
             // Only a standalone controller signals its promotions, so a replica polls at short intervals.
-            await leases.promotions.wait(for: nil, after: version, atMost: min(left, isReplica ? 20 : 1000))
+            let interval = min(left, isReplica ? 20 : 1000)
+            await leases.promotions.wait(for: nil, after: version, atMost: interval, by: source.polling)
         }
     }
 
@@ -80,7 +81,7 @@ extension ControlTarget {
                     // installs a snapshot.
                     guard error.code == .notConfigured || self.isReplica && (try? self.store.checkUsable()) != nil
                     else { return nil }
-                    try? await Task.sleep(for: .milliseconds(100))
+                    try? await self.source.polling.sleep(milliseconds: 100)
                 }
             }
             return nil
@@ -109,7 +110,7 @@ extension ControlTarget {
     /// Without leases, nothing else stops the old primary's writers, so the target's queue might never become empty.
     package func waitOutHandover(to regions: [RegionID]) async {
         while let record = machine?.leases, let closing = record.closing, !record.needsClosing, now <= closing.deadline,
-            closing.successor.map(regions.contains) == true, (try? await Task.sleep(for: .milliseconds(2))) != nil
+            closing.successor.map(regions.contains) == true, (try? await source.polling.sleep(milliseconds: 2)) != nil
         {}
     }
 }

@@ -1,4 +1,3 @@
-private import Platform
 package import RegionFailover
 package import ReplayFormat
 package import ReplayStore
@@ -19,7 +18,7 @@ package struct LeadChange {
     private let target: any ControlTarget
     private let cause: LeadCause?
     private let report: (LeadProgress) -> Void
-    /// The latest progress, and when `report` was last called, in milliseconds of the boot clock.
+    /// The latest progress, and when `report` was last called, on the controller's monotonic clock.
     private var reported: (progress: LeadProgress, at: Int64)?
 
     /// Prepares a failover or switchover on the controller `target`; nothing happens until it is run.
@@ -89,7 +88,7 @@ package struct LeadChange {
                 continue
             }
             note(progress(.leases, machine, since: start))
-            guard await Self.pause() else {
+            guard await pause() else {
                 throw HoldfastError(
                     code: .outcomeUnknown,
                     message:
@@ -161,20 +160,20 @@ package struct LeadChange {
     /// This keeps the later write outage short. It throws if neither the lag nor the queue shrinks for `within`
     /// milliseconds.
     private mutating func catchUp(_ region: RegionID, _ ifEpoch: UInt64?, within: Int64) async throws(HoldfastError) {
-        var best = (age: Int64.max, entries: UInt64.max, at: System.elapsedMilliseconds)
+        var best = (age: Int64.max, entries: UInt64.max, at: target.source.elapsedMilliseconds)
         var machine = try await target.newest()
         while true {
             try deciding { () throws(FailoverError) in try machine.checkEpoch(ifEpoch) }
             var progress = LeadProgress(stage: .catchingUp, primary: machine.actingPrimary)
             try await poll(at: region, machine, &progress)
-            let (queue, now) = (progress.behind, System.elapsedMilliseconds)
+            let (queue, now) = (progress.behind, target.source.elapsedMilliseconds)
             if queue.oldestMilliseconds < Self.behindMilliseconds { return }
             if queue.oldestMilliseconds < best.age || queue.entries < best.entries {
                 best = (min(best.age, queue.oldestMilliseconds), min(best.entries, queue.entries), now)
             }
             note(progress)
             guard now - best.at <= within else { throw late(region, within) }
-            guard await Self.pause() else { throw Self.cancelled }
+            guard await pause() else { throw Self.cancelled }
             machine = try target.present()
         }
     }
@@ -183,8 +182,7 @@ package struct LeadChange {
         async throws(HoldfastError) -> Promotion
     {
         let start = target.source.elapsedMilliseconds
-        // The time at which to give up, set once the leases have expired. It uses the system's clock, because a test
-        // can stop the controller's clock.
+        // The time at which to give up, set once the leases have expired.
         var end: Int64?
         while true {
             let machine = try target.present()
@@ -206,9 +204,9 @@ package struct LeadChange {
                 }
             }
             note(progress)
-            if !isWaiting { end = end ?? System.elapsedMilliseconds + within }
-            guard System.elapsedMilliseconds <= end ?? .max else { throw late(region, within) }
-            guard await Self.pause() else { throw Self.cancelled }
+            if !isWaiting { end = end ?? target.source.elapsedMilliseconds + within }
+            guard target.source.elapsedMilliseconds <= end ?? .max else { throw late(region, within) }
+            guard await pause() else { throw Self.cancelled }
         }
     }
 
@@ -249,14 +247,14 @@ package struct LeadChange {
     }
 
     private mutating func note(_ progress: LeadProgress) {
-        let now = System.elapsedMilliseconds
+        let now = target.source.elapsedMilliseconds
         let isDue = reported.map { $0.progress.stage != progress.stage || now - $0.at >= 1000 } ?? true
         reported = (progress, isDue ? now : reported?.at ?? now)
         if isDue { report(progress) }
     }
 
     /// Sleeps for one polling interval; returns false if the task is cancelled.
-    private static func pause() async -> Bool { (try? await Task.sleep(for: .milliseconds(5))) != nil }
+    private func pause() async -> Bool { (try? await target.source.polling.sleep(milliseconds: 5)) != nil }
 
     private func late(_ region: RegionID, _ within: Int64) -> HoldfastError {
         guard let progress = reported?.progress else { preconditionFailure("a wait ended without reporting progress") }

@@ -23,9 +23,10 @@ final class OutboxRelay: RegionWorker {
     private let query: RegionService.Query
     private let append: @Sendable ([OutstandingWrite], [RegionID]) async throws -> Void
     private let logger: Logger
-    /// The clock with which the relay times each batch, in order to adapt the batch size.
-    private let time: any TimeSource
+    let time: any TimeSource
     /// The last wall-clock time at which the outbox was known to belong to this region; initially the start time.
+    ///
+    /// It is compared with the times that ``OutboxTable`` stores, so it comes from the system's clock.
     private let ownedAt = Lock(System.wallMilliseconds)
     /// The adaptive batch size; large batches amortise the round trip to a controller in another region.
     private let growth = Lock(BatchGrowth(from: OutboxTable.writesMax))
@@ -35,24 +36,24 @@ final class OutboxRelay: RegionWorker {
         to others: [RegionID],
         _ query: @escaping RegionService.Query,
         _ logger: Logger,
-        time: any TimeSource = SystemTime(),
+        time: any TimeSource,
         append: @escaping @Sendable ([OutstandingWrite], [RegionID]) async throws -> Void
     ) {
         (self.region, self.others, self.query, self.logger, self.append) = (region, others, query, logger, append)
-        self.time = time
+        self.time = time.polling
     }
 
     func isDrained() async throws -> Bool { try await query("SELECT 'x' FROM holdfast_outbox LIMIT 1").isEmpty }
 
     func work() async {
         let outage = LogThrottle()
-        var auditAt = System.elapsedMilliseconds
+        var auditAt = time.elapsedMilliseconds
         while !Task.isCancelled {
             let (version, isLast) = (stop.wakeUps.version(of: nil), stop.wakeUps.isEnded)
-            if System.elapsedMilliseconds >= auditAt {
+            if time.elapsedMilliseconds >= auditAt {
                 let isAudited = await audit()
                 auditAt =
-                    System.elapsedMilliseconds + (isAudited ? Self.auditMilliseconds : Self.failedAuditMilliseconds)
+                    time.elapsedMilliseconds + (isAudited ? Self.auditMilliseconds : Self.failedAuditMilliseconds)
             }
             do {
                 let hasMoved = try await relay()
@@ -60,7 +61,7 @@ final class OutboxRelay: RegionWorker {
                 if outage.end() { logger.notice("The outbox relay has recovered") }
                 if hasMoved { continue }
                 if isLast { return }
-                await stop.wakeUps.wait(for: nil, after: version, atMost: Self.pauseMilliseconds)
+                await stop.wakeUps.wait(for: nil, after: version, atMost: Self.pauseMilliseconds, by: time)
             } catch {
                 failure.withLock { $0 = error }
                 if outage.admit() != nil {
@@ -70,7 +71,7 @@ final class OutboxRelay: RegionWorker {
                     )
                 }
                 if isLast { return }
-                try? await Task.sleep(for: .milliseconds(Self.pauseMilliseconds))
+                try? await time.sleep(milliseconds: Self.pauseMilliseconds)
             }
         }
     }

@@ -38,11 +38,12 @@ public final class RegionService: Sendable {
     private let home: Home?
     private let ending = QueueSignal()
     private let receiver = BatchReceiver()
+    private let time: any TimeSource
 
     /// Creates the service of the region that hosts the store, which is `local` in its configuration.
     ///
     /// - Parameters:
-    ///   - controller: The controller; ``run()`` closes it.
+    ///   - controller: The controller, whose ``TimeSource`` the service uses; ``run()`` closes it.
     ///   - sinks: The target of each region that gets writes. Include this region if other regions write too.
     ///   - outbox: Runs statements in the database that has the outbox; nil if this region has no database.
     ///   - readmits: Whether to readmit a demoted region automatically once it responds again and has caught up.
@@ -55,7 +56,7 @@ public final class RegionService: Sendable {
         let (region, logger) = (controller.configuration.local, controller.store.options.logger)
         let others = sinks.keys.filter { $0 != region }.sorted()
         let relay = outbox.map { query in
-            OutboxRelay(region, to: others, query, logger) {
+            OutboxRelay(region, to: others, query, logger, time: controller.clock.source) {
                 try await LocalQueues(controller).append(fromOutbox: $0, to: $1)
             }
         }
@@ -77,10 +78,23 @@ public final class RegionService: Sendable {
         outbox: @escaping Query,
         logger: Logger = Logger(label: "holdfast")
     ) {
-        let relay = OutboxRelay(region, to: regions.filter { $0 != region }, outbox, logger) {
+        self.init(region, regions: regions, controller: controller, outbox: outbox, logger: logger, time: SystemTime())
+    }
+
+    /// Creates the service of a region whose controller is in another process, with the clock for its lease and its
+    /// timeouts.
+    public convenience init(
+        _ region: RegionID,
+        regions: [RegionID],
+        controller: some ControllerLink,
+        outbox: @escaping Query,
+        logger: Logger = Logger(label: "holdfast"),
+        time: any TimeSource
+    ) {
+        let relay = OutboxRelay(region, to: regions.filter { $0 != region }, outbox, logger, time: time) {
             try await controller.append($0, to: $1)
         }
-        self.init(region, worker: relay, logger: logger) { try await controller.lease($0) }
+        self.init(region, worker: relay, logger: logger, time: time) { try await controller.lease($0) }
     }
 
     convenience init(
@@ -91,7 +105,8 @@ public final class RegionService: Sendable {
     ) {
         let replay = ReplayService(controller, sinks: sinks, graceMilliseconds: Self.replayMilliseconds)
         let (region, logger) = (controller.configuration.local, controller.store.options.logger)
-        self.init(region, worker: worker, home: (controller, replay, readmits), logger: logger) {
+        let home = (controller, replay, readmits)
+        self.init(region, worker: worker, home: home, logger: logger, time: controller.clock.source) {
             try await controller.lease($0)
         }
     }
@@ -101,14 +116,16 @@ public final class RegionService: Sendable {
         worker: (any RegionWorker)?,
         home: Home? = nil,
         logger: Logger,
+        time: any TimeSource,
         lease: @escaping @Sendable (LeaseRequest) async throws -> Lease
     ) {
         (self.region, self.worker, self.home) = (region, worker, home)
+        self.time = time.polling
         // With an outbox, the keeper must hold back writes until a new primary has applied the writes that were queued
         // for it. With a write-ahead log, the store itself refuses entries from a primary that is behind.
         keeper = LeadKeeper(
             region: region,
-            time: SystemTime(),
+            time: self.time,
             logger: logger,
             waitsForBacklog: worker is OutboxRelay,
             ask: { if let refusal = try await worker?.leaseWhileUnfit() { refusal } else { try await lease($0) } },
@@ -217,7 +234,7 @@ public final class RegionService: Sendable {
         let sending = home.map { start($0.replay.run) }
         while !ending.isEnded {
             if let home, home.readmits { await LocalQueues(home.controller).readmitReturned() }
-            await ending.wait(for: nil, after: 0, atMost: 500)
+            await ending.wait(for: nil, after: 0, atMost: 500, by: time)
         }
         renewing.cancel()
         // The keeper and the relay are cancelled but not awaited, so that a hung database cannot block the shutdown.

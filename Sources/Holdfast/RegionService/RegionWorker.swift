@@ -8,6 +8,7 @@ protocol RegionWorker: Sendable {
     /// The error of the worker's last attempt to send writes to the store; nil if it succeeded.
     var failure: Lock<(any Error)?> { get }
     var stop: WorkerStop { get }
+    var time: any TimeSource { get }
 
     /// Whether everything that the region has committed is in the queues; a switchover waits for that.
     func isDrained() async throws -> Bool
@@ -40,6 +41,6 @@ extension RegionWorker {
     /// Asks ``run()`` to return once its work is done or an attempt fails, and waits up to `milliseconds` for it.
     func finish(within milliseconds: Int64) async {
         stop.wakeUps.end()
-        await stop.finished.wait(for: nil, after: 0, atMost: milliseconds)
+        await stop.finished.wait(for: nil, after: 0, atMost: milliseconds, by: time)
     }
 }

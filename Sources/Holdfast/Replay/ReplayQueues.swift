@@ -160,7 +160,7 @@ extension QueueSignal {
         for region: RegionID?,
         after version: UInt64,
         atMost milliseconds: Int64,
-        by time: any TimeSource = SystemTime()
+        by time: any TimeSource
     ) async {
         _ = try? await time.run(within: milliseconds) { await self.wait(for: region, after: version) }
     }

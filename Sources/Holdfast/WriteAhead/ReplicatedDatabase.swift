@@ -78,7 +78,7 @@ public final class ReplicatedDatabase: Sendable {
         backend: Backend,
         readmits: Bool = true
     ) {
-        self.connection = WALConnection(controller.configuration.local, backend)
+        self.connection = WALConnection(controller.configuration.local, backend, time: controller.clock.source)
         writer = WALWriter(self.connection, LocalLink(controller), controller.store.options.logger)
         service = RegionService(controller, sinks: sinks, worker: writer, readmits: readmits)
     }
@@ -102,15 +102,27 @@ public final class ReplicatedDatabase: Sendable {
     }
 
     /// Creates the database of a region whose controller is elsewhere, with the results and settings of a ``Backend``.
-    public init(
+    public convenience init(
         _ region: RegionID,
         controller: some ControllerLink,
         backend: Backend,
         logger: Logger = Logger(label: "holdfast")
     ) {
-        self.connection = WALConnection(region, backend)
+        self.init(region, controller: controller, backend: backend, logger: logger, time: SystemTime())
+    }
+
+    /// Creates the database of a region whose controller is elsewhere, with the clock for its lease, its timeouts and
+    /// the timestamps of its writes.
+    public init(
+        _ region: RegionID,
+        controller: some ControllerLink,
+        backend: Backend,
+        logger: Logger = Logger(label: "holdfast"),
+        time: any TimeSource
+    ) {
+        self.connection = WALConnection(region, backend, time: time)
         writer = WALWriter(self.connection, controller, logger)
-        service = RegionService(region, worker: writer, logger: logger) { request in
+        service = RegionService(region, worker: writer, logger: logger, time: time) { request in
             do {
                 return try await controller.lease(request)
             } catch let error as HoldfastError where error.code == .unknownRegion {
@@ -176,7 +188,7 @@ public final class ReplicatedDatabase: Sendable {
             return try await commit(request, .put(Array(key.utf8), Array(value)), timeoutMilliseconds)
         } catch let error as HoldfastError where error.code == .notLeader {
             // A database commits only what is in the log, so a request that it knows is durable.
-            let lookup = try? await SystemTime().run(within: Self.lookupMilliseconds) { [connection] in
+            let lookup = try? await connection.time.run(within: Self.lookupMilliseconds) { [connection] in
                 try await connection.confirmation(of: request)
             }
             guard case let confirmation?? = lookup else { throw error }
@@ -189,10 +201,10 @@ public final class ReplicatedDatabase: Sendable {
         try RequestTable.check(request)
         try OutstandingWrite.checkSizes(key: write.key, value: write.value)
         // Cap the timeout at one day, so that computing a deadline from it cannot overflow.
-        let (start, timeout) = (System.elapsedMilliseconds, min(max(0, timeoutMilliseconds), 86_400_000))
+        let (start, timeout) = (connection.time.elapsedMilliseconds, min(max(0, timeoutMilliseconds), 86_400_000))
         return try await service.write(waitMilliseconds: timeout) { _ in
-            let left = timeout - (System.elapsedMilliseconds - start)
-            return try await writer.submit(WALRequest(request, write), within: left)
+            let left = timeout - (connection.time.elapsedMilliseconds - start)
+            return try await writer.submit(WALRequest(request, write, time: connection.time), within: left)
         }
     }
 

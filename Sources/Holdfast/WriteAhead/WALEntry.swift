@@ -1,5 +1,4 @@
 private import Bytes
-private import Platform
 internal import RegionFailover
 internal import ReplayFormat
 internal import ReplayStore
@@ -19,7 +18,7 @@ struct WALEntry: Sendable {
     let parent: WALPosition
 
     /// Creates the log entry that directly follows the position in `cursor`, with a new random tag.
-    init(_ new: NewWrite, request: String, origin: RegionID, after cursor: DatabaseCursor) {
+    init(_ new: NewWrite, request: String, origin: RegionID, after cursor: DatabaseCursor, at wallMilliseconds: Int64) {
         parent = cursor.position
         // The tag must fit into a signed 64-bit column.
         position = WALPosition(index: parent.index + 1, tag: UInt64.random(in: 1...UInt64(Int64.max)))
@@ -30,7 +29,7 @@ struct WALEntry: Sendable {
             key: new.key,
             value: new.value,
             kind: new.kind,
-            timestamp: Timestamp(milliseconds: System.wallMilliseconds),
+            timestamp: Timestamp(milliseconds: wallMilliseconds),
             clock: Self.clockPrefix + [UInt8](bigEndian: position.tag) + [UInt8](bigEndian: parent.tag) + request.utf8
         )
     }

@@ -28,8 +28,13 @@ final class WALRequest: Sendable {
     let write: NewWrite
     private let state = Lock(State())
     private let finished = QueueSignal()
+    private let time: any TimeSource
 
-    init(_ id: String, _ write: NewWrite) { (self.id, self.write) = (id, write) }
+    init(_ id: String, _ write: NewWrite, time: any TimeSource) {
+        self.id = id
+        self.write = write
+        self.time = time
+    }
 
     var attempts: Int { state.withLock { $0.attempts } }
     var isAbandoned: Bool { state.withLock { $0.isAbandoned } }
@@ -62,7 +67,7 @@ final class WALRequest: Sendable {
         let range = Self.backoffMilliseconds
         state.withLock { state in
             let milliseconds = state.backoff.map { min(2 * $0.milliseconds, range.upperBound) } ?? range.lowerBound
-            state.backoff = (error, milliseconds, System.elapsedMilliseconds + milliseconds)
+            state.backoff = (error, milliseconds, time.elapsedMilliseconds + milliseconds)
         }
     }
 
@@ -82,7 +87,7 @@ final class WALRequest: Sendable {
 
     /// Waits for the result; nil on a timeout or cancellation, after which no further attempt starts.
     func result(within milliseconds: Int64) async -> Outcome? {
-        await finished.wait(for: nil, after: 0, atMost: milliseconds)
+        await finished.wait(for: nil, after: 0, atMost: milliseconds, by: time)
         return state.withLock { state in
             state.isAbandoned = true
             return state.result

@@ -41,6 +41,7 @@ final class WALWriter: RegionWorker {
     }
 
     private var region: RegionID { connection.region }
+    var time: any TimeSource { connection.time }
 
     /// Always true: a request is in the log before it is confirmed, so a switchover has nothing to wait for.
     func isDrained() -> Bool { true }
@@ -103,7 +104,7 @@ final class WALWriter: RegionWorker {
     }
 
     private func takeBatch(_ requestsMax: Int) -> [WALRequest] {
-        let now = System.elapsedMilliseconds
+        let now = time.elapsedMilliseconds
         return waiting.withLock { waiting in
             var (batch, bytes): ([WALRequest], Int) = ([], 0)
             waiting = waiting.filter { request in
@@ -122,7 +123,7 @@ final class WALWriter: RegionWorker {
         guard let due = waiting.withLock({ $0.map(\.dueAt).min() }) else {
             return await stop.wakeUps.wait(for: nil, after: version)
         }
-        await stop.wakeUps.wait(for: nil, after: version, atMost: due - System.elapsedMilliseconds)
+        await stop.wakeUps.wait(for: nil, after: version, atMost: due - time.elapsedMilliseconds, by: time)
     }
 
     // MARK: One transaction
@@ -206,7 +207,13 @@ final class WALWriter: RegionWorker {
         if let abort = request.abort, abort.cursor ?? transaction.cursor == transaction.cursor {
             return .rejected(abort.error)
         }
-        let entry = WALEntry(request.write, request: request.id, origin: region, after: transaction.cursor)
+        let entry = WALEntry(
+            request.write,
+            request: request.id,
+            origin: region,
+            after: transaction.cursor,
+            at: time.wallMilliseconds
+        )
         do {
             return try await transaction.apply(entry, isNew: true)
         } catch let aborted as WALTransaction.Aborted {
@@ -255,7 +262,7 @@ final class WALWriter: RegionWorker {
                 metadata: ["holdfast.region": "\(region)", "holdfast.error": "\(error)"]
             )
         }
-        try? await Task.sleep(for: .milliseconds(Self.retryMilliseconds))
+        try? await time.sleep(milliseconds: Self.retryMilliseconds)
     }
 
     private func requeue(_ batch: [WALRequest]) { waiting.withLock { $0 = (batch + $0).filter { !$0.isAbandoned } } }

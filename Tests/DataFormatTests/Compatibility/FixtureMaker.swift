@@ -386,7 +386,13 @@ struct FixtureMaker {
                 .wal(.claimed(region, log: log, region == "sa" ? DatabaseCursor(log: log) : cursor))
             )
         }
-        let entry = WALEntry(.put("key", "value"), request: "request", origin: "us", after: cursor)
+        let entry = WALEntry(
+            .put("key", "value"),
+            request: "request",
+            origin: "us",
+            after: cursor,
+            at: time.wallMilliseconds
+        )
         let append = WALCommand.Append(
             region: "us",
             log: log,

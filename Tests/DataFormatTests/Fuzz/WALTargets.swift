@@ -8,7 +8,7 @@ enum WALTargets {
     static let all: [FuzzTarget] = [state, outbox, comparison, command, delivery]
 
     private static let cursor = DatabaseCursor(deployment: 1, log: 2, position: WALPosition(index: 3, tag: 4))
-    private static let entry = WALEntry(.put("key", "value"), request: "request", origin: "us", after: cursor)
+    private static let entry = WALEntry(.put("key", "value"), request: "request", origin: "us", after: cursor, at: 0)
 
     private static let state = FuzzTarget(
         name: "wal",

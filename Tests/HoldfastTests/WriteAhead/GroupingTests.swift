@@ -150,8 +150,9 @@ import HoldfastGRDB
         var log: [(entry: WALEntry, isAccepted: Bool)] = []
         for (number, text) in texts.enumerated() {
             let cursor = DatabaseCursor(position: log.last { $0.isAccepted }?.entry.position ?? WALPosition())
-            let entry = WALEntry(.put([], Array(text.utf8)), request: "\(number)", origin: "us", after: cursor)
-            let isAccepted = try? await WALConnection("us", try connect("alone")).transaction { transaction in
+            let entry = WALEntry(.put([], Array(text.utf8)), request: "\(number)", origin: "us", after: cursor, at: 0)
+            let isAccepted = try? await WALConnection("us", try connect("alone"), time: SystemTime()).transaction {
+                transaction in
                 guard case .applied(let one) = try await transaction.apply(entry, isNew: true) else { return false }
                 try await transaction.save([one])
                 return true
@@ -160,7 +161,9 @@ import HoldfastGRDB
         }
         try #require(log[1].isAccepted && log.last?.isAccepted == true && log.count { $0.isAccepted } > log.count / 2)
 
-        let (grouped, context) = (WALConnection("us", try connect("grouped")), Comment("seed \(seed)"))
+        let (grouped, context) = (
+            WALConnection("us", try connect("grouped"), time: SystemTime()), Comment("seed \(seed)")
+        )
         var rest = log[...]
         while !rest.isEmpty {
             let group = rest.prefix(Int.random(in: 1...12, using: &random))

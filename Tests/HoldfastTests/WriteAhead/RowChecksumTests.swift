@@ -125,7 +125,7 @@ import Testing
             """
         for statement in setup.split(separator: " ;; ") { try service.run(String(statement)) }
         for statement in ["BEGIN", "LOCK locked"] { try maintenance.run(statement) }
-        let connection = WALConnection("us", service.backend)
+        let connection = WALConnection("us", service.backend, time: SystemTime())
         let sample = try await connection.transaction {
             try await $0.sample(RowScan(cursor: .start, milliseconds: .max))
         }
@@ -142,7 +142,7 @@ import Testing
         let directory = try TemporaryDirectory()
         let database = try DatabaseConnection(directory.appending("data"))
         for sql in Self.readings("a, b", rows: 9000).split(separator: " ;; ") { try database.run(String(sql)) }
-        let connection = WALConnection("us", database.backend)
+        let connection = WALConnection("us", database.backend, time: SystemTime())
         var (pass, report) = (ComparisonPass(), ComparisonReport())
         for round in 1...20 where report.lastPass == nil {
             let scan = RowScan(cursor: pass.cursor, milliseconds: 0, ends: pass.ends)
@@ -164,7 +164,7 @@ import Testing
         let connections = databases.map { database in
             var backend = database.backend
             backend.excludedFromComparison = ["cache", "t.seen"]
-            return WALConnection("us", backend)
+            return WALConnection("us", backend, time: SystemTime())
         }
         for test in Self.common + cases {
             for (database, own) in zip(databases, [test.first, test.second]) {

@@ -141,7 +141,12 @@ final class ReplayRun: Sendable {
             // Ignore the cancellation error: the loop's condition checks for cancellation.
             try? await Task.sleep(for: .milliseconds(Self.restMilliseconds))
             let left = giveUpAfterMilliseconds.map { Int64(clamping: $0 - stalled) } ?? .max
-            await turns.signal.wait(for: turns.region, after: version, atMost: min(Self.pollIntervalMilliseconds, left))
+            await turns.signal.wait(
+                for: turns.region,
+                after: version,
+                atMost: min(Self.pollIntervalMilliseconds, left),
+                by: SystemTime()
+            )
         }
         return .nothing
     }

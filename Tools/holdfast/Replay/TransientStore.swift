@@ -217,7 +217,7 @@ extension TransientStore {
 
     func change(of region: RegionID, after version: UInt64) async {
         // Poll, because changes by other processes do not wake this one.
-        await signal.wait(for: region, after: version, atMost: Self.readMilliseconds)
+        await signal.wait(for: region, after: version, atMost: Self.readMilliseconds, by: source)
     }
 
     func execute(

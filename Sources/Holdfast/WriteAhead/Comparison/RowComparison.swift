@@ -40,7 +40,7 @@ struct RowComparison {
                 // The replays report the errors of the store, and the next step tries again.
                 isUrgent = (try? await target.board.samples.turn.with { try await comparison.step() }) ?? false
             }
-            if !isUrgent { try? await Task.sleep(for: .milliseconds(200)) }
+            if !isUrgent { try? await target.source.polling.sleep(milliseconds: 200) }
         }
     }
 
@@ -54,8 +54,8 @@ struct RowComparison {
         }
         guard let wal, wal.head != nil else { return false }
         var pass = currentPass(stored)
-        guard System.elapsedMilliseconds >= dueAt else { return false }
-        dueAt = System.elapsedMilliseconds + Self.pauseMilliseconds.lowerBound
+        guard target.source.elapsedMilliseconds >= dueAt else { return false }
+        dueAt = target.source.elapsedMilliseconds + Self.pauseMilliseconds.lowerBound
         var report = stored
         let (regions, peers) = (Set(queues.map(\.region)), exchange.peers)
         // Nothing could clear the findings about a region that has left the deployment or the comparison.
@@ -76,7 +76,7 @@ struct RowComparison {
                 pass.record(samples, like: primary, of: regions, in: &report, now: target.now)
                 let pause = Self.pauseFactor * Int64(samples.values.map(\.milliseconds).max() ?? 0)
                 let bounded = min(max(pause, Self.pauseMilliseconds.lowerBound), Self.pauseMilliseconds.upperBound)
-                dueAt = pass.urgentFor == nil ? System.elapsedMilliseconds + bounded : 0
+                dueAt = pass.urgentFor == nil ? target.source.elapsedMilliseconds + bounded : 0
             }
         }
         try await save(report, over: stored, isUrgent: pass.urgentFor != nil)
@@ -120,7 +120,7 @@ struct RowComparison {
         var request = WALDelivery(to: replay.region, log: log, .read)
         let milliseconds = pass.urgentFor == nil ? Self.sampleMilliseconds : Self.urgentSampleMilliseconds
         request.scan = RowScan(cursor: pass.cursor, milliseconds: milliseconds, ends: pass.ends)
-        let samples = await exchange.collect(from: others, waking: target.signal) {
+        let samples = await exchange.collect(from: others, waking: target.signal, by: target.source) {
             try? await replay.exchange(request)?.sample
         }
         return samples.map { $0.others.merging([replay.region: $0.primary]) { $1 } } ?? [:]
@@ -133,7 +133,7 @@ struct RowComparison {
                 stored.differences, stored.uncompared, stored.skipped
             )
             || report.verified != stored.verified || report.lastPass?.missed != stored.lastPass?.missed
-        let now = System.elapsedMilliseconds
+        let now = target.source.elapsedMilliseconds
         guard isNews || report != stored && now - savedAt >= (isUrgent ? 500 : 60_000) else { return }
         try await target.execute(.wal(.compared(report)))
         savedAt = now

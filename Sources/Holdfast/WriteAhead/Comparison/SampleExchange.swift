@@ -43,22 +43,29 @@ final class SampleExchange: Sendable {
     var peers: [RegionID: Peer] { state.withLock { $0.peers } }
 
     /// Gets a sample from `scan`, has `regions` compute it too, and returns it with their responses.
-    func collect(from regions: Set<RegionID>, waking queues: QueueSignal, _ scan: () async -> RowSample?) async
+    func collect(
+        from regions: Set<RegionID>,
+        waking queues: QueueSignal,
+        by time: any TimeSource,
+        _ scan: () async -> RowSample?
+    ) async
         -> (primary: RowSample, others: [RegionID: RowSample])?
     {
-        let holdsUntil = System.elapsedMilliseconds + Self.holdMilliseconds
+        let holdsUntil = time.elapsedMilliseconds + Self.holdMilliseconds
         update { $0 = State(peers: $0.peers, round: $0.round + 1, holdsUntil: holdsUntil, awaited: regions) }
         defer { update { $0.awaited = [] } }
         guard let sample = await scan() else { return nil }
         update { $0.sample = sample }
         for region in regions { queues.wake(region) }
-        await wait(until: System.elapsedMilliseconds + Self.responseMilliseconds) { $0.awaited.isEmpty }
+        await wait(until: time.elapsedMilliseconds + Self.responseMilliseconds, by: time) { $0.awaited.isEmpty }
         return (sample, state.withLock { $0.responses })
     }
 
     /// Returns once entries may be delivered to a region.
-    func waitOutHold(of region: RegionID) async {
-        await wait(until: state.withLock { $0.holdsUntil }) { $0.sample != nil || !$0.awaited.contains(region) }
+    func waitOutHold(of region: RegionID, by time: any TimeSource) async {
+        await wait(until: state.withLock { $0.holdsUntil }, by: time) {
+            $0.sample != nil || !$0.awaited.contains(region)
+        }
     }
 
     /// The sample to send with a message that takes a region to a log index; nil if none is due.
@@ -90,11 +97,11 @@ final class SampleExchange: Sendable {
         changes.wakeAll()
     }
 
-    private func wait(until deadline: Int64, _ isDone: (State) -> Bool) async {
+    private func wait(until deadline: Int64, by time: any TimeSource, _ isDone: (State) -> Bool) async {
         while !Task.isCancelled {
-            let (version, left) = (changes.version(of: nil), deadline - System.elapsedMilliseconds)
+            let (version, left) = (changes.version(of: nil), deadline - time.elapsedMilliseconds)
             guard left > 0, !isDone(state.withLock { $0 }) else { return }
-            await changes.wait(for: nil, after: version, atMost: left)
+            await changes.wait(for: nil, after: version, atMost: left, by: time)
         }
     }
 }

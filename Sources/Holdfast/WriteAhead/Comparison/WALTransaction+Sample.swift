@@ -10,7 +10,7 @@ extension WALTransaction {
 
     /// Chooses the next ranges, and computes their checksums.
     func sample(_ scan: RowScan) async throws -> RowSample {
-        let (began, excluded) = (System.elapsedMilliseconds, connection.backend.excludedFromComparison)
+        let (began, excluded) = (connection.time.elapsedMilliseconds, connection.backend.excludedFromComparison)
         var sample = RowSample(position: cursor.position, from: scan.cursor.table, excluded: excluded)
         var tables = try await tables(of: sample)[...]
         var (after, bytes) = (tables.first?.name == scan.cursor.table ? scan.cursor.after : nil, 0)
@@ -27,7 +27,7 @@ extension WALTransaction {
             after = range.through
             if after == nil { (tables, sample.ends) = (tables.dropFirst(), []) }
             bytes += range.encodedBytes
-            if bytes >= Self.sampleBytes || System.elapsedMilliseconds - began >= scan.milliseconds { break }
+            if bytes >= Self.sampleBytes || connection.time.elapsedMilliseconds - began >= scan.milliseconds { break }
         }
         while sample.ends.joined().joined().count > Self.sampleBytes / 2 { sample.ends.removeLast() }
         sample.next = tables.first.map { ComparisonReport.Cursor(table: $0.name, after: after) }
@@ -37,7 +37,7 @@ extension WALTransaction {
     /// Computes the checksums of the primary's ranges; nil if this database is at another position.
     func sample(like primary: RowSample) async throws -> RowSample? {
         guard cursor.position == primary.position else { return nil }
-        let began = System.elapsedMilliseconds
+        let began = connection.time.elapsedMilliseconds
         // Names from the message only select among this database's own tables, and never become SQL.
         let tables = try await tables(of: primary)
         var sample = primary
@@ -80,7 +80,7 @@ extension WALTransaction {
         // Outside the transaction, neither the lock nor the settings would have applied.
         try await checkOpen()
         var sample = sample
-        sample.milliseconds = UInt32(clamping: System.elapsedMilliseconds - began)
+        sample.milliseconds = UInt32(clamping: connection.time.elapsedMilliseconds - began)
         return sample
     }
 }

@@ -1,5 +1,4 @@
 private import Bytes
-private import Platform
 internal import ReplayFormat
 
 /// A log entry that the application's function has applied, and the result that it returned.
@@ -24,7 +23,7 @@ extension WALTransaction {
 
     /// Records the request IDs and the results of applied entries.
     func record(_ applied: [AppliedEntry]) async throws {
-        let now = System.wallMilliseconds
+        let now = connection.time.wallMilliseconds
         // A batch has an ID twice if it expired in the primary in between. The later request counts.
         let latest = Dictionary(applied.map { ($0.id, $0.result) }) { $1 }
         var lists: [String] = []

@@ -25,13 +25,16 @@ final class Corruption: Sendable {
     private let finding = Lock<Finding?>(nil)
     /// Counts the errors, so that a retest can tell whether it has caused one.
     private let count = Lock(0)
+    private let time: any TimeSource
+
+    init(_ time: any TimeSource) { self.time = time }
 
     /// The database's error; nil if it is intact, as far as is known.
     var error: String? { finding.withLock { $0?.isConfirmed == true ? $0?.error : nil } }
 
     /// Whether it is time for ``retest(on:)``.
     var isRetestDue: Bool {
-        finding.withLock { $0?.foundAt }.map { System.elapsedMilliseconds - $0 >= Self.retestMilliseconds } ?? false
+        finding.withLock { $0?.foundAt }.map { time.elapsedMilliseconds - $0 >= Self.retestMilliseconds } ?? false
     }
 
     /// Records an error of the database.
@@ -48,7 +51,7 @@ final class Corruption: Sendable {
                 error: text,
                 witness: witness,
                 isConfirmed: isConfirmed,
-                foundAt: System.elapsedMilliseconds
+                foundAt: time.elapsedMilliseconds
             )
         }
     }
@@ -62,7 +65,7 @@ final class Corruption: Sendable {
         let hasPassed = try await connection.withoutCommit { try await Self.passes(witness, in: &$0) }
         let isFoundAgain = count.withLock { $0 > before }
         finding.withLock { finding in
-            finding?.foundAt = System.elapsedMilliseconds
+            finding?.foundAt = time.elapsedMilliseconds
             if isFoundAgain { finding?.isConfirmed = true } else if hasPassed { finding = nil }
         }
     }

@@ -21,12 +21,15 @@ final class DatabaseHealth: Sendable {
     private static let idleMilliseconds: Int64 = 1000
 
     private let state = Lock(State())
+    private let time: any TimeSource
+
+    init(_ time: any TimeSource) { self.time = time }
 
     /// Why the database cannot commit; nil if it can, as far as is known.
     var failure: String? {
         let state = state.withLock { $0 }
         guard let running = state.running else { return state.failure }
-        let waited = System.elapsedMilliseconds - running.since
+        let waited = time.elapsedMilliseconds - running.since
         return waited >= running.limit ? "a statement has not returned for \(waited) ms" : state.failure
     }
 
@@ -35,20 +38,20 @@ final class DatabaseHealth: Sendable {
 
     /// Whether no transaction has committed recently.
     var isIdle: Bool {
-        state.withLock { $0.committedAt }.map { System.elapsedMilliseconds - $0 >= Self.idleMilliseconds } ?? true
+        state.withLock { $0.committedAt }.map { time.elapsedMilliseconds - $0 >= Self.idleMilliseconds } ?? true
     }
 
     /// Runs a statement that is quick in a working database, or one that inspects the application's tables.
     func watching(isInspection: Bool = false, _ statement: () async throws -> [String]) async throws -> [String] {
         let limit = isInspection ? Self.hangMilliseconds : Self.stallMilliseconds
-        state.withLock { $0.running = (System.elapsedMilliseconds, limit) }
+        state.withLock { $0.running = (time.elapsedMilliseconds, limit) }
         defer { state.withLock { $0.running = nil } }
         return try await statement()
     }
 
     func doubt() { state.withLock { $0.isDoubted = true } }
 
-    func committed() { state.withLock { $0.committedAt = System.elapsedMilliseconds } }
+    func committed() { state.withLock { $0.committedAt = time.elapsedMilliseconds } }
 
     /// Records the outcome of a probe.
     func probed(failure: String?) { state.withLock { ($0.failure, $0.isDoubted) = (failure, failure != nil) } }

@@ -14,15 +14,22 @@ struct DatabaseMonitor: Sendable {
     func run() async {
         async let _: Void = expireRequests()
         async let _: Void = warnOfDefaults()
-        async let _: Void = repeating(every: .seconds(1), "The corruption of the database cannot be tested; retrying") {
+        async let _: Void = repeating(
+            everyMilliseconds: 1000,
+            "The corruption of the database cannot be tested; retrying"
+        ) {
             if connection.corruption.isRetestDue { try await connection.corruption.retest(on: connection) }
         }
-        await repeating(every: .milliseconds(250), "The database cannot commit, so the region sends no heartbeats") {
+        await repeating(everyMilliseconds: 250, "The database cannot commit, so the region sends no heartbeats") {
             try await probe()
         }
     }
 
-    private func repeating(every interval: Duration, _ failure: Logger.Message, _ step: () async throws -> Void) async {
+    private func repeating(
+        everyMilliseconds interval: Int64,
+        _ failure: Logger.Message,
+        _ step: () async throws -> Void
+    ) async {
         let failures = LogThrottle()
         repeat {
             do {
@@ -35,7 +42,7 @@ struct DatabaseMonitor: Sendable {
                     metadata: ["holdfast.region": "\(connection.region)", "holdfast.error": "\(error)"]
                 )
             }
-        } while (try? await Task.sleep(for: interval)) != nil
+        } while (try? await connection.time.sleep(milliseconds: interval)) != nil
     }
 
     // MARK: Probing
@@ -77,15 +84,16 @@ struct DatabaseMonitor: Sendable {
     private func expireRequests() async {
         guard let retention = connection.backend.requestRetentionMilliseconds else { return }
         var expiry = RequestExpiry(connection)
-        await repeating(every: .seconds(1), "Old request IDs cannot be deleted; retrying") {
-            try await expiry.sweep(before: System.wallMilliseconds - max(0, retention))
+        await repeating(everyMilliseconds: 1000, "Old request IDs cannot be deleted; retrying") {
+            try await expiry.sweep(before: connection.time.wallMilliseconds - max(0, retention))
         }
     }
 
     /// Logs each unsafe column once; the check repeats, because a migration can add such columns.
     private func warnOfDefaults() async {
         var reported = Set(connection.backend.excludedFromComparison)
-        await repeating(every: .seconds(60), "The defaults of the database's columns cannot be checked; retrying") {
+        await repeating(everyMilliseconds: 60_000, "The defaults of the database's columns cannot be checked; retrying")
+        {
             for column in try await connection.transaction({ try await $0.catalog.volatileDefaults() }) {
                 let name = "\(column.table).\(column.name)"
                 guard !reported.contains(column.table), reported.insert(name).inserted else { continue }

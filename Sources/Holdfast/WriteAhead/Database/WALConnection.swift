@@ -41,8 +41,9 @@ final class WALConnection: Sendable {
 
     let region: RegionID
     let backend: ReplicatedDatabase.Backend
-    let health = DatabaseHealth()
-    let corruption = Corruption()
+    let time: any TimeSource
+    let health: DatabaseHealth
+    let corruption: Corruption
     /// Whether a transaction was lost while the application's function ran, and the store has not been told yet.
     let hasLostTransaction = Lock(false)
     /// Whether the database matched the log at the last delivery or probe.
@@ -52,7 +53,13 @@ final class WALConnection: Sendable {
     private let state = Lock(State())
     private let advanced = QueueSignal()
 
-    init(_ region: RegionID, _ backend: ReplicatedDatabase.Backend) { (self.region, self.backend) = (region, backend) }
+    init(_ region: RegionID, _ backend: ReplicatedDatabase.Backend, time: any TimeSource) {
+        self.region = region
+        self.backend = backend
+        self.time = time.polling
+        health = DatabaseHealth(time)
+        corruption = Corruption(time)
+    }
 
     /// The engine to announce to the store; nil if the database takes no part in the comparison of rows.
     var comparedEngine: String? { backend.comparesRows ? state.withLock { $0.engine } : nil }
@@ -159,10 +166,10 @@ final class WALConnection: Sendable {
 
     /// Waits until the database has applied the log up to an index; returns the index that it has reached by then.
     func wait(for index: UInt64, atMost milliseconds: Int64) async throws -> UInt64 {
-        let start = System.elapsedMilliseconds
+        let start = time.elapsedMilliseconds
         while true {
             let version = advanced.version(of: nil)
-            let (known, now) = (state.withLock { $0.applied }, System.elapsedMilliseconds)
+            let (known, now) = (state.withLock { $0.applied }, time.elapsedMilliseconds)
             var applied = known?.index ?? 0
             // Concurrent waiters share the cached applied index, so that their polling does not compete with the writer
             // for the connection.
@@ -173,7 +180,7 @@ final class WALConnection: Sendable {
                 applied = try await readIndex(within: max(left, Self.pollMilliseconds)) ?? 0
             }
             guard applied < index, left > 0, !Task.isCancelled else { return applied }
-            await advanced.wait(for: nil, after: version, atMost: min(left, Self.pollMilliseconds))
+            await advanced.wait(for: nil, after: version, atMost: min(left, Self.pollMilliseconds), by: time)
         }
     }
 
@@ -182,7 +189,7 @@ final class WALConnection: Sendable {
     /// The timeout is needed because the writer holds the connection for as long as it waits for the store.
     private func readIndex(within milliseconds: Int64) async throws -> UInt64? {
         do {
-            return try await SystemTime().run(within: min(milliseconds, 60_000)) {
+            return try await time.run(within: min(milliseconds, 60_000)) {
                 try await self.read().position.index
             }
         } catch is CancellationError {
@@ -194,7 +201,7 @@ final class WALConnection: Sendable {
     private func readCommitted() async throws -> DatabaseCursor {
         let statement = "SELECT \(Self.cursorColumn) FROM holdfast_position WHERE id = 1"
         let cursor = try await cursor(from: statement) ?? DatabaseCursor()
-        let (index, now) = (cursor.position.index, System.elapsedMilliseconds)
+        let (index, now) = (cursor.position.index, time.elapsedMilliseconds)
         let before = state.withLock { exchange(&$0.applied, with: (index, now)) }
         if before?.index != index { advanced.wakeAll() }
         return cursor
