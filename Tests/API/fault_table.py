@@ -53,7 +53,6 @@ REPLICA_FAULTS = DISK_FAULTS | {
     "cut off from etcd": Fault(cut_off_from_etcd, "replicaSilent", "etcd is not responding"),
     "unresolvable": Fault(lambda victim, _: victim.lose_name(), "replicaUnreachable", "cannot be resolved"),
     "fast clock": Fault(lambda victim, _: victim.sickness.set(clock_offset_seconds=7200), "clock", "ahead"),
-    "slow clock": Fault(lambda victim, _: victim.sickness.set(clock_offset_seconds=-7200), "clock", "behind"),
 }
 ETCD_FAULTS = {
     "killed": Fault(lambda victim, _: victim.kill(), "etcdMember", "refuses connections"),

@@ -169,6 +169,11 @@ class ProblemTest(RestoringTest):
         while json.loads(subprocess.check_output(status))[0]["Status"]["dbSize"] < 6 << 20:
             subprocess.run(put, input=b"x" * 200_000, capture_output=True, check=True)
         self.reported(node, "replicaSilent etcdQuota")
+        # A restart does not bring the dead replica back, even for a moment.
+        node.stop(signal.SIGTERM)
+        node.start()
+        until(lambda: probe(node.port, "/ready") == 200)
+        self.assertIn("The state of replica r2 is unknown", node.get("/overview").text)
         until(lambda: b"space" in subprocess.run(put, input=b"x" * 500_000, capture_output=True, check=False).stderr)
         self.reported(node, "logRejectsWrites", 75)
         with self.etcd_outage():

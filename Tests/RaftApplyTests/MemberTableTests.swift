@@ -1,3 +1,4 @@
+import RegionFailover
 import TestSupport
 import Testing
 
@@ -38,6 +39,19 @@ import Testing
         #expect(table.live.map(\.member) == ["r0", "r1"])
     }
 
+    @Test("a report from before the observer's start is as old as its timestamp, until it changes") func restart() {
+        var table = MemberTable(ReplicaOptions(name: "r0"))
+        let time = Timestamp(milliseconds: 60_000)
+        let (old, recent) = (Self.report("r1", wall: 0), Self.report("r2", wall: 0) { $0.at = 59_000 })
+        table.update([old, recent], now: 0, time: time, isComplete: true)
+        #expect(table.members.map(\.silentMilliseconds) == [60_000, 1000] && table.live == [recent])
+        #expect(table.members.map(\.isObserved) == [false, false])
+        table.update([Self.report("r1", wall: 1), recent], now: 1000, time: time, isComplete: true)
+        #expect(
+            table.members.map(\.silentMilliseconds) == [0, 2000] && table.members.map(\.isObserved) == [true, false]
+        )
+    }
+
     @Test(
         "the agreed time is the latest that a majority has reached",
         arguments: [([0], 0), ([9, 0], 0), ([9, 0, 0], 0), ([0, -9, 0], 0), ([0, 9, 7], 7), ([9, 9, 0, 0, 0], 0)]
@@ -47,6 +61,18 @@ import Testing
         let table = Self.table(errors: errors)
         #expect(table.agreedOffset(own: errors[0], votesMin: 1) == agreed)
         #expect(table.agreedOffset(own: errors[0], votesMin: 2) == (errors.count > 1 ? agreed : nil))
+    }
+
+    @Test("a clock that is too fast does not also vote for the silent members") func racing() {
+        var table = Self.table(errors: [0, 0, 0])
+        let dead = table.members[2].report
+        // The observer's clock runs at twice the rate. In the end, the other running member seems silent too.
+        let running = Self.report("r1", wall: 32_000)
+        for now in stride(from: 6000, through: 64_000 as Int64, by: 2000) {
+            let other = now < 60_000 ? Self.report("r1", wall: now / 2 + 2000) : running
+            table.update([Self.report("r0", wall: now), other, dead], now: now)
+        }
+        #expect(table.agreedOffset(own: 0, votesMin: 1) == 32_000 - 60_000)
     }
 
     @Test("only the wrong clock has an error, also among two", arguments: [2, 3], [hour, -hour])
@@ -60,7 +86,8 @@ import Testing
 
     @Test("a member that has a trouble of its own is no substitute") func substitutes() {
         let troubles: [(inout MemberReport) -> Void] = [
-            { $0.missingSnapshot = 0 }, { $0.health?.isCatchingUp = true }, { $0.health?.disk.slowOperations = 1 },
+            { $0.missingSnapshot = 0 }, { $0.health?.isCatchingUp = true }, { $0.health?.pendingMs = 1000 },
+            { $0.health?.disk.slowMs = 1000 },
             {
                 $0.space = ReplicaSpace(free: 0, total: 0, liveBytes: 0, queueBytes: 0)
                 $0.space?.isWaiting = true
@@ -72,20 +99,28 @@ import Testing
             let old = Self.report("r2", wall: 0) { $0.health = nil }
             let reports = [Self.report("r0", wall: 0), Self.report("r1", wall: 0, trouble), old]
             table.update(reports, now: 0)
-            #expect(table.substitutes == [old])
+            #expect(table.substitutes(fasterThan: 1000) == [old])
             table.update(reports, now: 3000)
-            #expect(table.substitutes.isEmpty)
+            #expect(table.substitutes(fasterThan: 1000).isEmpty)
         }
     }
 
     @Test("a disk is faulty while it hangs or stays slow, but not after one pause") func disk() {
         var run = SlowRun()
-        #expect(run.delay(pending: 999, now: 50_000).isPrompt && !run.delay(pending: 4999, now: 50_000).isFaulty)
+        #expect(
+            run.delay(pending: 999, now: 50_000).slowOperations == 0 && !run.delay(pending: 4999, now: 50_000).isFaulty
+        )
         #expect(run.delay(pending: 5000, now: 50_000).isStalled)
         run.add(20_000, now: 70_000)
         #expect(!run.delay(pending: 0, now: 70_000).isFaulty && run.delay(pending: 1000, now: 72_000).isFaulty)
         run.add(1000, now: 72_000)
-        #expect(run.delay(pending: 0, now: 82_000).isFaulty && run.delay(pending: 0, now: 82_001).isPrompt)
+        #expect(run.delay(pending: 0, now: 82_000).isFaulty && run.delay(pending: 0, now: 82_001).slowOperations == 0)
         #expect(run.delay(pending: 1000, now: 90_000).slowOperations == 1)
+    }
+}
+
+extension MemberTable {
+    fileprivate mutating func update(_ reports: [MemberReport], now: Int64) {
+        update(reports, now: now, time: Timestamp(milliseconds: 0), isComplete: true)
     }
 }

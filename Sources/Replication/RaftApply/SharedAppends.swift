@@ -11,7 +11,8 @@ internal import ReplayStore
 ///
 /// Callers usually append again as soon as they have their result. If the next command were proposed immediately, they
 /// would split into two groups that alternate. The next command therefore lingers briefly, until as many new calls have
-/// arrived as the previous command completed. A single caller never waits.
+/// arrived as the previous command completed. A single caller never waits. These delays only tune the throughput, and
+/// are often below a millisecond, so they use the system's clock instead of a `TimeSource`.
 final class SharedAppends: Sendable {
     /// The regions and the expected epoch of an append, which must be equal for all appends that share a command.
     struct Target: Hashable, Sendable {
@@ -117,6 +118,7 @@ final class SharedAppends: Sendable {
         let now = System.monotonicNanoseconds
         let nanoseconds = min(Self.lingerNanosecondsMax, now - sentAt)
         let expected = state.withLock { state in
+            assert((1...Self.commandsMax).contains(state.underWay), "\(state.underWay) commands are in flight")
             state.underWay -= 1
             state.linger = (state.waiting.count + count, now + nanoseconds)
             return state.linger.calls

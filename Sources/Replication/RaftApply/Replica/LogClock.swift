@@ -4,47 +4,99 @@ internal import RegionFailover
 
 /// The clock that timestamps proposals: the latest timestamp in the log, plus the time that has elapsed since.
 ///
-/// It jumps forward only to a time that the wall clocks of a majority have reached, as it must after all members were
-/// down. A single wrong clock therefore cannot make writes expire.
+/// No single clock may move the log's time, because writes would expire early. The wall clocks of a majority therefore
+/// bound it on both sides. It jumps forward to the time that they have reached, as it must after all members were down.
+/// It also cannot run away from them, whether this member's monotonic clock leaps or is too fast.
 final class LogClock: Sendable {
+    /// Each offset is a time minus ``LogClock/steadyMilliseconds``.
     private struct State {
+        var steady: SteadyClock
+        /// How much of the time that `steady` has left out was later accepted as a pause of this process.
+        var paused: Int64 = 0
         /// The log's time as of the last applied entry; 0 before the first command.
         var applied: Timestamp
-        /// The log's time minus the monotonic clock.
+        /// The highest time that this clock has shown.
+        var shown: Timestamp
+        /// The offset of the log's time.
         var offset: Int64
-        /// The time of the majority minus the monotonic clock; nil while it is not known.
+        /// The offset of the majority's wall clocks; nil while it is not known.
         var agreedOffset: Int64?
+        /// By how much the log's time is known to be ahead of those clocks, for example because they were set back.
+        var skew: Int64 = 0
     }
 
     let source: any TimeSource
+    /// How far the log's time may be ahead of the majority's, whose readings are as old as its reports.
+    private let slackMilliseconds: Int64
     private let state: Lock<State>
 
-    init(_ source: any TimeSource, _ time: Timestamp) {
+    init(_ source: any TimeSource, _ time: Timestamp, slackMilliseconds: Int64) {
+        let now = source.elapsedMilliseconds
         self.source = source
-        state = Lock(State(applied: time, offset: time.milliseconds - source.elapsedMilliseconds))
+        self.slackMilliseconds = slackMilliseconds
+        state = Lock(State(steady: SteadyClock(at: now), applied: time, shown: time, offset: time.milliseconds - now))
+    }
+
+    /// This member's monotonic clock without its leaps, for every duration that is compared with other members.
+    var steadyMilliseconds: Int64 { state.withLock { steady(&$0) } }
+
+    private func steady(_ state: inout State) -> Int64 {
+        state.steady.advance(to: source.elapsedMilliseconds) + state.paused
+    }
+
+    /// Counts the gaps in the steady clock as pauses of this process, as far as its wall clock has advanced too.
+    ///
+    /// Only the last running member may call this. It has nobody to ask, and a pause is far more common than a leap.
+    func acceptPauses() {
+        state.withLock { state in
+            let now = steady(&state)
+            let gaps = source.elapsedMilliseconds - now
+            state.paused += max(0, min(gaps, source.wallMilliseconds - (now + state.offset)))
+        }
     }
 
     /// Records the log's time after entries were applied.
     func applied(_ time: Timestamp) {
-        let offset = time.milliseconds - source.elapsedMilliseconds
         state.withLock { state in
+            let offset = time.milliseconds - steady(&state)
             // An entry is applied some time after it was proposed, so a lower offset is only that delay. A lead of one
             // millisecond can be rounding, which would add up if the members adopted it from each other.
             if offset > state.offset + 1 { state.offset = offset }
+            // Only a deliberate rollback takes the log's time back.
+            state.shown = time < state.applied ? time : max(state.shown, time)
             state.applied = time
         }
     }
 
-    /// Sets the time that a majority of the wall clocks has reached, as an offset from the monotonic clock.
-    func agree(on offset: Int64?) { state.withLock { $0.agreedOffset = offset } }
+    /// Sets the time that a majority of the wall clocks has reached, as an offset from ``steadyMilliseconds``.
+    func agree(on offset: Int64?) {
+        state.withLock { state in
+            let now = steady(&state)
+            state.agreedOffset = offset
+            guard let offset else { return }
+            // A member with a fast clock gains one slack, and old reports make the majority seem up to two more behind.
+            // A larger difference means that the majority's clocks are behind the log, and waiting for them would stop
+            // the failure detector.
+            let isBehind = state.shown.milliseconds - (now + offset + state.skew) > 4 * slackMilliseconds
+            let skew = max(0, state.offset - offset)
+            state.skew = isBehind ? skew : min(state.skew, skew)
+            state.offset = boundedOffset(state)
+        }
+    }
+
+    private func boundedOffset(_ state: State) -> Int64 {
+        guard let agreed = state.agreedOffset else { return state.offset }
+        return min(max(state.offset, agreed), agreed + state.skew + slackMilliseconds)
+    }
 
     /// The time for a proposal, and how far it is ahead of the last applied entry.
     var now: (time: Timestamp, elapsedMilliseconds: Int64) {
-        let state = state.withLock { $0 }
-        // The log has no timestamp before its first command, so that command uses the wall clock.
-        guard state.applied.milliseconds != 0 else { return (Timestamp(milliseconds: source.wallMilliseconds), 0) }
-        let offset = max(state.offset, state.agreedOffset ?? .min)
-        let time = max(state.applied, Timestamp(milliseconds: source.elapsedMilliseconds).advanced(by: offset))
-        return (time, time.milliseconds(since: state.applied))
+        state.withLock { state in
+            // The log has no timestamp before its first command, so that command uses the wall clock.
+            guard state.applied.milliseconds != 0 else { return (Timestamp(milliseconds: source.wallMilliseconds), 0) }
+            let estimate = Timestamp(milliseconds: steady(&state)).advanced(by: boundedOffset(state))
+            state.shown = max(state.shown, estimate)
+            return (state.shown, state.shown.milliseconds(since: state.applied))
+        }
     }
 }

@@ -19,6 +19,10 @@ struct LogGrowth: Sendable {
     /// The running totals before the first of those.
     private var base = Span(index: 0, entries: 0, bytes: 0)
     private(set) var trimmedThrough: UInt64 = 0
+    /// The last index that an earlier process has applied; nil once the totals include the entries up to it.
+    private(set) var unmeasuredThrough: UInt64?
+
+    init(unmeasuredThrough: UInt64? = nil) { self.unmeasuredThrough = unmeasuredThrough }
 
     private var total: Span { totals.last ?? base }
 
@@ -34,6 +38,7 @@ struct LogGrowth: Sendable {
     mutating func prepend(_ earlier: [Span]) {
         let later = zip([base] + totals, totals).map { $1.since($0) }
         totals = []
+        unmeasuredThrough = nil
         for span in earlier + later { add(span) }
     }
 
@@ -54,6 +59,7 @@ struct LogGrowth: Sendable {
     func bytes(after index: UInt64) -> UInt64 { total.bytes - (last { $0.index <= index } ?? base).bytes }
 
     mutating func trimmed(through index: UInt64) {
+        assert(index >= trimmedThrough, "the log is trimmed through \(index), after \(trimmedThrough)")
         trimmedThrough = index
         forget(count { $0.index <= index })
     }

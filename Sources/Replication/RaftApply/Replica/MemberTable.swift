@@ -1,9 +1,13 @@
+internal import RegionFailover
 package import ReplayStore
 
 /// The part of a member's report from which the other members judge its clock, its disk and its progress.
 package struct MemberHealth: Sendable, Hashable, Codable {
     /// The member's wall clock, in milliseconds since 1970.
     var wallMs: Int64
+    /// The age of the member's oldest unfinished work, whatever that waits for; nil if its program does not report it.
+    package var pendingMs: Int64?
+    /// The part of that work which waits for the disk.
     package var disk = DiskDelay()
     /// Whether the member has yet to reach the index at which the log ended when it connected.
     var isCatchingUp = false
@@ -13,20 +17,27 @@ package struct MemberHealth: Sendable, Hashable, Codable {
     package var snapshotFailure: String?
     /// The size of the untrimmed log, from which the member continues to count after a restart.
     var log: [LogGrowth.Span] = []
+
+    /// How long the member's work takes: the age of its unfinished work, or the mean of its recent slow operations.
+    var delayMs: Int64 { max(pendingMs ?? disk.pendingMs, disk.meanSlowMs) }
 }
 
 /// What one replica has observed of all members' reports, its own included.
 ///
-/// Every duration here is measured by the observer's monotonic clock, so no member's wall clock can affect it.
+/// Every duration here is measured by the observer's steady clock, so no member's wall clock can affect it.
 package struct MemberTable: Sendable {
     package struct Member: Sendable {
         package var report: MemberReport
-        /// For how long the observer has been reading the same report.
+        /// For how long the member has not reported.
         package var silentMilliseconds: Int64 = 0
+        /// Whether the observer has seen the report arrive.
+        ///
+        /// If the report was there when the observer started, its own timestamp is the only evidence of its age.
+        package var isObserved = true
         /// For each recent report, the member's wall clock minus the observer's monotonic clock at the first read.
         fileprivate var offsets: [Int64] = []
 
-        /// A lower bound of the member's wall clock minus the observer's monotonic clock.
+        /// An estimate of the member's wall clock minus the observer's monotonic clock.
         ///
         /// Each report is read some time after it was made, so the highest sample is the most accurate.
         fileprivate var offset: Int64 { offsets.max() ?? 0 }
@@ -39,16 +50,26 @@ package struct MemberTable: Sendable {
     package private(set) var members: [Member] = []
     /// When the observer last read the reports; nil before the first time.
     private(set) var readAt: Int64?
+    /// Whether the last read has returned every report that existed then.
+    private var wasComplete = false
     private let observer: String
     /// The time within which a working member reports again, with a margin.
     private let roundsMilliseconds: Int64
 
     init(_ options: ReplicaOptions) {
-        (observer, roundsMilliseconds) = (options.name, max(3000, 3 * options.maintenanceMilliseconds))
+        observer = options.name
+        roundsMilliseconds = options.reportMillisecondsMax
     }
 
-    /// Records the reports that were read at `now`, on the observer's monotonic clock.
-    mutating func update(_ reports: [MemberReport], now: Int64) {
+    /// Records the reports that were just read.
+    ///
+    /// - Parameters:
+    ///   - reports: The last report of each member.
+    ///   - now: The observer's steady clock.
+    ///   - time: The current time, against which the reports that the observer has not seen arrive are dated.
+    ///   - isComplete: False if earlier reports may still arrive, as they do while a plug reads old entries.
+    mutating func update(_ reports: [MemberReport], now: Int64, time: Timestamp, isComplete: Bool) {
+        assert(now >= readAt ?? now, "the steady clock went back from \(readAt ?? now) to \(now)")
         // While the observer cannot read the reports, the others may be unable to write theirs, so most of such a gap
         // does not count as their silence.
         let passed = min(now - (readAt ?? now), roundsMilliseconds)
@@ -60,9 +81,16 @@ package struct MemberTable: Sendable {
             }
             // Earlier versions report only the log's time, which follows their wall clock if that is ahead.
             let offset = (report.health?.wallMs ?? report.at) &- now
-            return Member(report: report, offsets: member.offsets.suffix(Self.samplesMax - 1) + [offset])
+            let age = max(0, time.milliseconds(since: Timestamp(milliseconds: report.at)))
+            return Member(
+                report: report,
+                silentMilliseconds: wasComplete ? 0 : age,
+                isObserved: wasComplete,
+                offsets: member.offsets.suffix(Self.samplesMax - 1) + [offset]
+            )
         }
         readAt = now
+        wasComplete = isComplete
     }
 
     /// The reports of the members that have not been silent for ten seconds, or for three rounds if those take longer.
@@ -73,31 +101,40 @@ package struct MemberTable: Sendable {
     /// Whether the member's reports arrive on time.
     package func isReporting(_ member: Member) -> Bool { member.silentMilliseconds < roundsMilliseconds }
 
-    /// The reports of the other members that could take over the observer's clients and the leadership.
-    var substitutes: [MemberReport] {
-        members.filter(isReporting).map(\.report).filter { report in
-            report.member != observer && report.missingSnapshot == nil && report.space?.isWaiting != true
-                && report.health?.isCatchingUp != true && report.health?.disk.isPrompt != false
+    /// All members but the observer.
+    var others: [Member] { members.filter { $0.report.member != observer } }
+
+    /// The reports of the other members that could take over the observer's clients and the leadership, and whose work
+    /// takes less than `milliseconds`.
+    func substitutes(fasterThan milliseconds: Int64) -> [MemberReport] {
+        others.filter(isReporting).map(\.report).filter { report in
+            report.missingSnapshot == nil && report.space?.isWaiting != true && report.health?.isCatchingUp != true
+                && report.health?.delayMs ?? 0 < milliseconds
         }
     }
 
-    /// Whether another member has more entries on disk than the observer has applied.
-    func hasMember(beyond applied: UInt64) -> Bool {
-        members.contains { isReporting($0) && $0.report.member != observer && $0.report.syncedIndex > applied }
-    }
+    /// The highest index that another member has on disk.
+    var furthestIndex: UInt64 { others.filter(isReporting).map(\.report.syncedIndex).max() ?? 0 }
 
     // MARK: Clocks
 
     /// The latest time that the wall clocks of a majority have reached, as an offset from the monotonic clock.
     ///
-    /// A silent member keeps its vote, or else the last running replica would be a majority by itself.
+    /// A silent member keeps its vote, or else the last running replica would be a majority by itself. That vote is
+    /// extrapolated with the observer's clock, which may be too fast, so it counts for no more than any newer vote.
+    /// Each vote comes from the member's last report, which needs the least extrapolation.
     ///
     /// - Parameters:
     ///   - own: The offset of the observer's wall clock.
     ///   - votesMin: The smallest number of clocks that count as a majority.
     /// - Returns: Nil if there are fewer members than that.
     func agreedOffset(own: Int64, votesMin: Int) -> Int64? {
-        let offsets = (members.filter { $0.report.member != observer }.map(\.offset) + [own]).sorted(by: >)
+        var offsets = [own]
+        for member in others.sorted(by: { $0.silentMilliseconds < $1.silentMilliseconds }) {
+            let offset = member.offsets.last ?? own
+            offsets.append(isReporting(member) ? offset : offsets.reduce(offset, min))
+        }
+        offsets.sort(by: >)
         return offsets.dropFirst(max(offsets.count / 2 + 1, votesMin) - 1).first
     }
 

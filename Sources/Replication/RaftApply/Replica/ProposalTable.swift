@@ -61,6 +61,7 @@ final class ProposalTable: Sendable {
         state.withLock { state in
             state.entries -= 1
             state.bytes -= bytes
+            assert(state.entries >= 0 && state.bytes >= 0, "\(state.entries) proposals have \(state.bytes) bytes")
         }
     }
 
@@ -120,6 +121,7 @@ final class ProposalTable: Sendable {
                     if let outcome = state.early.removeValue(forKey: id) { return (.outcome(outcome), true) }
                     if let ending = state.ending { return (ending, true) }
                     if Task.isCancelled { return (.timeout, true) }
+                    assert(state.waiting[id] == nil, "two tasks wait for \(id)")
                     state.waiting[id] = Waiter(number: number, deadline: deadline, continuation: continuation)
                     defer { state.isTimed = true }
                     return (nil, state.isTimed)

@@ -16,15 +16,36 @@ struct SnapshotTransfer: Sendable {
     var loggedIndex: UInt64?
 }
 
+/// What keeps a replica from applying the log, and how far it has to go.
+///
+/// The fields share one lock, so that a replica never seems up to date between two steps of a transfer.
+struct ReplicaProgress: Sendable {
+    /// The last index of the log when the replica connected to it; nil before that.
+    ///
+    /// It covers a snapshot in transfer.
+    var end: UInt64?
+    /// See ``Replica/missingSnapshot``.
+    var missingSnapshot: UInt64?
+    var transfer = SnapshotTransfer()
+    /// Whether an entry did not fit on the disk, and is being retried.
+    var isWaitingForSpace = false
+
+    func isUpToDate(applied: UInt64) -> Bool { missingSnapshot == nil && applied >= end ?? .max }
+}
+
 extension Replica {
     /// Whether this replica has applied everything that was in the log when the replica connected to it.
-    package var isUpToDate: Bool { missingSnapshot == nil && end.withLock { $0 } != nil && catchingUpTo == nil }
+    package var isUpToDate: Bool {
+        let applied = stateMachine.applied.index
+        return progress.withLock { $0.isUpToDate(applied: applied) }
+    }
 
     /// The transfer of a snapshot, which ends once this replica has caught up.
     var currentTransfer: SnapshotTransfer {
-        transfer.withLock { transfer in
-            if isUpToDate { transfer = SnapshotTransfer() }
-            return transfer
+        let applied = stateMachine.applied.index
+        return progress.withLock { progress in
+            if progress.isUpToDate(applied: applied) { progress.transfer = SnapshotTransfer() }
+            return progress.transfer
         }
     }
 
@@ -86,7 +107,7 @@ extension Replica {
             )
         }
         let newest = try await log.newestSnapshot()
-        if let outdated = transfer.withLock({ $0.index }) {
+        if let outdated = progress.withLock({ $0.transfer.index }) {
             noteTransferFailure(
                 "The log was trimmed beyond the snapshot at index \(outdated) before the replica had fetched it and "
                     + "caught up. If this repeats, raise logRetainedBytes (--retain-bytes) on all replicas."
@@ -96,7 +117,7 @@ extension Replica {
             try await take(newest, beyond: index, from: transport)
             return true
         } catch {
-            missing.withLock { $0 = newest?.index ?? 0 }
+            progress.withLock { $0.missingSnapshot = newest?.index ?? 0 }
             guard error.isOutage else { throw error }
             // The wait for a new snapshot must not hide why the previous one was of no use.
             let isWaiting = newest?.index ?? 0 < index
@@ -107,9 +128,9 @@ extension Replica {
 
     /// Records why a snapshot was of no use, for the status, and logs each new reason.
     private func noteTransferFailure(_ reason: String) {
-        let before = transfer.withLock { transfer in
-            transfer.index = nil
-            return exchange(&transfer.failure, with: reason)
+        let before = progress.withLock { progress in
+            progress.transfer.index = nil
+            return exchange(&progress.transfer.failure, with: reason)
         }
         guard before != reason else { return }
         options.logger.warning("The replica cannot catch up by a snapshot", metadata: ["holdfast.error": "\(reason)"])
@@ -133,10 +154,10 @@ extension Replica {
             )
         }
         // From here on, the reports ask the leader to keep the entries after the snapshot.
-        end.withLock { $0 = max($0 ?? 0, manifest.index) }
-        let loggedIndex = transfer.withLock { transfer in
-            transfer.index = manifest.index
-            return exchange(&transfer.loggedIndex, with: manifest.index)
+        let loggedIndex = progress.withLock { progress in
+            progress.end = max(progress.end ?? 0, manifest.index)
+            progress.transfer.index = manifest.index
+            return exchange(&progress.transfer.loggedIndex, with: manifest.index)
         }
         if loggedIndex != manifest.index {
             options.logger.notice("Fetching a snapshot", metadata: ["holdfast.index": "\(manifest.index)"])
@@ -144,7 +165,7 @@ extension Replica {
         do throws(HoldfastError) {
             try await install(manifest, from: transport)
         } catch {
-            transfer.withLock { $0.index = nil }
+            progress.withLock { $0.transfer.index = nil }
             throw error
         }
     }
@@ -156,7 +177,7 @@ extension Replica {
         defer { try? FileSystem.removeTree(scratch) }
         try await transport.fetch(manifest, to: scratch + "/snapshot")
         // The log has grown during the download, and the replica is up to date only once it has those entries too.
-        if let present = try? await engine.barrier() { end.withLock { $0 = present } }
+        if let present = try? await engine.barrier() { progress.withLock { $0.end = present } }
         guard (try? await storeChanges.take()) != nil else { return }
         defer { storeChanges.give() }
         do throws(HoldfastError) {
@@ -169,7 +190,7 @@ extension Replica {
             guard error.code == .damaged else { throw error }
             throw HoldfastError(code: .logUnavailable, message: error.message)
         }
-        missing.withLock { $0 = nil }
+        progress.withLock { $0.missingSnapshot = nil }
         endWaitingForSpace()
         hasNewState()
     }
@@ -185,20 +206,14 @@ extension Replica {
 
     /// Waits until this replica has caught up, because a lagging replica would learn a proposal's outcome too late.
     func waitForPresent(since started: Int64) async throws(HoldfastError) {
-        guard let end = catchingUpTo else { return }
+        if let end = catchingUpTo { try await waitToApply(end, since: started) }
+    }
+
+    /// Waits until an index is applied, for as long as a proposal that began at `started` may take.
+    func waitToApply(_ end: UInt64, since started: Int64) async throws(HoldfastError) {
         let left = max(1, options.proposalMilliseconds - (clock.source.elapsedMilliseconds - started))
-        let (applied, source) = (applied, clock.source)
-        let isThere = await withTaskGroup(of: Bool.self) { group in
-            group.addTask { await applied.wait(for: end) }
-            group.addTask {
-                // The group cancels this sleep once the index is applied.
-                try? await source.sleep(milliseconds: left)
-                return false
-            }
-            defer { group.cancelAll() }
-            return await group.next() ?? false
-        }
-        guard !isThere else { return }
+        let isThere = try? await clock.source.run(within: left) { await self.applied.wait(for: end) }
+        guard isThere != true else { return }
         if let failure = stateMachine.failure { throw failure }
         throw HoldfastError(
             code: Task.isCancelled ? .cancelled : .logUnavailable,

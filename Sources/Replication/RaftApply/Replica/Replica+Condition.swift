@@ -3,69 +3,124 @@ private import Logging
 internal import Platform
 internal import ReplayStore
 
-// Whether another member would do this one's work better. A trouble that all members share is no reason to move
-// clients or the leadership, so each judgement compares this member with the others' reports.
+// Decides whether this member is stalled, and whether another member would do its work better. The one measure for both
+// is the age of a member's oldest unfinished work. If all members are equally slow, moving clients or the leadership
+// would not help, so a member gives way only to one that is clearly faster.
 
-/// The result of the last comparison with the other members.
+/// What this member knows about its own progress and that of the others.
+///
+/// The fields share one lock, because `backlog` and the faults are derived from `table`.
 struct ReplicaCondition: Sendable {
-    /// What is wrong with this member's disk, while another member's disk works.
-    var diskFault: String?
-    /// Since when another member has been ahead of this one without a break.
-    var laggingSince: Int64?
+    var table: MemberTable
+    /// When this member last published its report, on its steady clock; nil before the first one.
+    var reportedAt: Int64?
+    /// The indices that other members have reached and this one has not, each with the time when it learned of that.
+    ///
+    /// Both the indices and the times increase.
+    fileprivate var backlog: [(index: UInt64, since: Int64)] = []
+    /// Why this member leaves its work to the others, as of the last assessment; nil if it does not.
+    fileprivate var fault: (message: String, isOfDisk: Bool)?
+
+    /// Limits the memory of a member that stays behind.
+    ///
+    /// Ten minutes of reports are far more than a stall needs.
+    private static let backlogMax = 600
+
+    init(_ options: ReplicaOptions) { table = MemberTable(options) }
+
+    /// Counts the entries that the members in `table` have, and this one lacks, as unfinished work.
+    mutating func noteBacklog(applied: UInt64, now: Int64) {
+        let furthest = table.furthestIndex
+        guard furthest > max(applied, backlog.last?.index ?? 0), backlog.count < Self.backlogMax else { return }
+        backlog.append((furthest, now))
+    }
 }
 
 extension Replica {
-    /// How long a leader may lag behind another member before it gives up the leadership.
-    private static let lagMillisecondsMax: Int64 = 5000
-    /// How recently a slow disk must have been slow for its member to give way.
+    /// How often the condition is assessed, which also keeps the steady clocks running.
+    static let assessmentMilliseconds: Int64 = 500
+    /// A member gives way to another slow one only if its own work is this old, and three times as old as the other's.
     ///
-    /// This is well below the time for which the others remember their own slow operations. Otherwise, with equally
-    /// slow disks, the member that forgets first would seem healthy.
+    /// The ages of equally slow members differ a lot, because some work waits for several operations in a row.
+    private static let hungMilliseconds: Int64 = 20_000
+    /// A slow disk counts only until this long after its last slow operation.
+    ///
+    /// The members report their slow operations for much longer. Otherwise, after all disks have recovered, the member
+    /// that forgets them first would seem to be the only healthy one.
     private static let recentMilliseconds: Int64 = 3000
 
-    /// Whether another member is fit to take over this one's clients and the leadership.
-    package var hasSubstitute: Bool { members.withLock { !$0.substitutes.isEmpty } }
-
-    /// Whether another member has more entries on disk than this one has applied.
-    package var isLagging: Bool {
-        let applied = stateMachine.applied.index
-        return members.withLock { $0.hasMember(beyond: applied) }
-    }
-
-    /// What is wrong with this member's disk, as a sentence; nil if nothing is, or if no other member is better off.
-    package var diskFault: String? {
-        let delay = stateMachine.store.disk.delay
-        guard let diagnosis = delay.diagnosis, delay.calmMs < Self.recentMilliseconds, hasSubstitute else { return nil }
-        return "The disk of replica '\(options.name)' \(diagnosis)."
-    }
-
-    /// Compares this member with the reports that were just read.
-    func assessCondition() {
-        // The engine of a plug may fix the leader, and then no other member could take over.
-        guard case .log = source else { return }
-        let (fault, isLagging, now) = (diskFault, isLagging, clock.source.elapsedMilliseconds)
-        let before = condition.withLock { condition in
-            condition.laggingSince = isLagging ? condition.laggingSince ?? now : nil
-            return exchange(&condition.diskFault, with: fault)
+    /// For how long this member has lacked entries that another member has.
+    private var lagMilliseconds: Int64 {
+        let (applied, now) = (stateMachine.applied.index, clock.steadyMilliseconds)
+        return condition.withLock { condition in
+            condition.backlog.removeAll { $0.index <= applied }
+            return now - (condition.backlog.first?.since ?? now)
         }
-        guard let fault else { return }
-        applied.interrupt()
-        guard before == nil else { return }
-        options.logger.error("The replica leaves its work to the others", metadata: ["holdfast.error": "\(fault)"])
+    }
+
+    /// This member's clock and unfinished work, as it reports them.
+    var health: MemberHealth {
+        let disk = stateMachine.store.disk.delay
+        return MemberHealth(
+            wallMs: clock.source.wallMilliseconds,
+            pendingMs: max(disk.pendingMs, lagMilliseconds),
+            disk: disk
+        )
+    }
+
+    /// Whether another member that is not stalled could take over this one's clients and the leadership.
+    package var hasSubstitute: Bool { hasSubstitute(fasterThan: DiskDelay.faultMilliseconds) }
+
+    private func hasSubstitute(fasterThan milliseconds: Int64) -> Bool {
+        condition.withLock { !$0.table.substitutes(fasterThan: milliseconds).isEmpty }
+    }
+
+    /// Why this member should leave its work to another one, as a sentence; nil if it is as fit as any.
+    package var fault: (message: String, isOfDisk: Bool)? {
+        let health = health
+        let diagnosis = health.disk.calmMs < Self.recentMilliseconds ? health.disk.diagnosis : nil
+        let pending = health.pendingMs ?? 0
+        let othersDelayMax = pending >= Self.hungMilliseconds ? pending / 3 : DiskDelay.slowMilliseconds
+        guard diagnosis != nil || pending >= DiskDelay.faultMilliseconds, hasSubstitute(fasterThan: othersDelayMax)
+        else {
+            return nil
+        }
+        if let diagnosis { return ("The disk of replica '\(options.name)' \(diagnosis).", true) }
+        return ("Replica '\(options.name)' has been behind the others for \(pending / 1000) s.", false)
+    }
+
+    /// Keeps the result of ``fault`` for the checks below, until the task is cancelled.
+    func assessCondition() async {
+        while (try? await clock.source.sleep(milliseconds: Self.assessmentMilliseconds)) != nil {
+            let fault = fault
+            let before = condition.withLock { exchange(&$0.fault, with: fault) }
+            guard let fault else { continue }
+            if fault.isOfDisk { applied.interrupt() }
+            // A member that is catching up after its start is expected to be behind.
+            guard before == nil, fault.isOfDisk || isUpToDate else { continue }
+            options.logger.error(
+                "The replica leaves its work to the others",
+                metadata: ["holdfast.error": "\(fault.message)"]
+            )
+        }
     }
 
     /// Throws if this member's disk is full or faulty, because a caller would wait for entries that are not applied.
+    ///
+    /// Callers do wait for a member that is only behind: that is how they learn that it has caught up.
     func checkDisk() throws(HoldfastError) {
         try checkNotWaitingForSpace()
-        guard let fault = condition.withLock({ $0.diskFault }) else { return }
-        throw HoldfastError(code: .logUnavailable, message: "\(fault) Nothing was changed. Ask another replica.")
+        guard let fault = condition.withLock({ $0.fault }), fault.isOfDisk else { return }
+        throw HoldfastError(
+            code: .logUnavailable,
+            message: "\(fault.message) Nothing was changed. Ask another replica."
+        )
     }
 
-    /// Throws `notLeader` if this member does not keep up with the log, and another one does.
+    /// Throws `notLeader` if this member does not keep up with its work, and another one does.
     func checkProgress() throws(HoldfastError) {
-        let (condition, now) = (condition.withLock { $0 }, clock.source.elapsedMilliseconds)
-        if let fault = condition.diskFault { throw HoldfastError(code: .notLeader, message: fault) }
-        guard now - (condition.laggingSince ?? now) >= Self.lagMillisecondsMax, hasSubstitute else { return }
-        throw HoldfastError(code: .notLeader, message: "This replica lags behind the others.")
+        if let fault = condition.withLock({ $0.fault }) {
+            throw HoldfastError(code: .notLeader, message: fault.message)
+        }
     }
 }

@@ -20,9 +20,9 @@ extension Replica {
             throw HoldfastError(error)
         }
         try checkDisk()
-        let elapsed = clock.source.elapsedMilliseconds
+        let elapsed = clock.steadyMilliseconds
         let longest = max(machine.configuration.suspectAfterMilliseconds / 2, 5 * options.maintenanceMilliseconds)
-        if let reported = reportedAt.withLock({ $0 }), elapsed - reported > longest {
+        if let reported = condition.withLock({ $0.reportedAt }), elapsed - reported > longest {
             throw HoldfastError(
                 code: .logUnavailable,
                 message:
@@ -79,7 +79,7 @@ extension Replica {
         isLeading: Bool
     ) async throws(HoldfastError) {
         guard missingSnapshot == nil, let machine = stateMachine.machine else { return }
-        let elapsed = clock.source.elapsedMilliseconds
+        let elapsed = clock.steadyMilliseconds
         let heard = heard.withLock { $0.mapValues { max(0, elapsed - $0) } }
         if let silences = watch.look(machine, heard: heard, now: clock.now.time, isLeading: isLeading) {
             _ = try await session.execute(.observe(silences))
@@ -96,7 +96,7 @@ extension Replica {
         }
         let command = step.caused(by: .detector, version: stateMachine.version)
         guard case .promotion(let promotion) = try await session.execute(command) else { return }
-        if machine.leases.closing?.kind == .automaticFailover { replaced.withLock { $0 += 1 } }
+        if machine.leases.closing?.kind == .automaticFailover { duties.withLock { $0.automaticFailovers += 1 } }
         for event in promotion.events { options.logger.lead(event, by: LeadCause.detector.caller) }
     }
 
@@ -120,7 +120,7 @@ extension Replica {
         do throws(HoldfastError) {
             let command = FailoverCommand.demoteAndPromote(primary.region, ifEpoch: machine.epoch)
             let outcome = try await session.execute(command.caused(by: .detector, version: stateMachine.version))
-            replaced.withLock { $0 += 1 }
+            duties.withLock { $0.automaticFailovers += 1 }
             for event in outcome.events { options.logger.lead(event, by: LeadCause.detector.caller) }
         } catch {
             // These two refusals mean that the roles or states changed after the trial run. Ignore them; the failure

@@ -5,6 +5,20 @@ internal import ReplayStore
 
 // The election of the leader, and the conditions under which a member gives the leadership up.
 
+/// Whether a member leads, and the state of the work that only the leader does or that excludes leading.
+///
+/// A compaction closes the store that the leader's tasks use. The invariant is that `session` is not set while
+/// `wantsCompaction` is, and that a compaction begins only when `session` is nil.
+struct LeaderDuties: Sendable {
+    /// The session for the leader's commands; nil unless this member is the leader.
+    var session: ReplicaSession?
+    /// Whether a compaction is due or running.
+    var wantsCompaction = false
+    var trimming = RetryState()
+    var discarding = RetryState()
+    var automaticFailovers: UInt64 = 0
+}
+
 extension Replica {
     /// Campaigns for the leadership and does the leader's work whenever elected, until the task is cancelled.
     func lead() async -> HoldfastError? {
@@ -13,7 +27,7 @@ extension Replica {
             // A callback-based engine does not expose its last index, but a linearizable read proves that this replica
             // has caught up.
             if case .callbacks = source, !isUpToDate, (try? await self.wait(for: .linearizable)) != nil {
-                end.withLock { $0 = 0 }
+                progress.withLock { $0.end = 0 }
             }
             // Do not campaign while this replica lags behind the log, waits for a snapshot or its disk, or needs to
             // compact its store.
@@ -24,18 +38,7 @@ extension Replica {
             let work = Lock<Task<Void, any Error>?>(nil)
             var failure: HoldfastError?
             do {
-                try await engine.lead(as: options.name) { leadership in
-                    let session = ReplicaSession(self, while: leadership)
-                    try await session.takeOver()
-                    self.begin(session)
-                    defer { self.endLeadership() }
-                    // Check again, because a compaction may have begun during the campaign. Any later compaction sees
-                    // that this member is the leader, and waits.
-                    try self.checkFitToLead()
-                    let task = Task { try await self.work(session) }
-                    work.withLock { $0 = task }
-                    try await self.supervise(task)
-                }
+                try await campaign(work)
                 wait = Backoff()
             } catch let error as HoldfastError where error.code == .poisoned || error.code == .closed {
                 failure = error
@@ -53,6 +56,40 @@ extension Replica {
         return nil
     }
 
+    /// Campaigns once, and returns when the leadership has ended.
+    ///
+    /// `work` is set to the task that may still be running.
+    private func campaign(_ work: Lock<Task<Void, any Error>?>) async throws {
+        @Sendable func supervising(_ body: @escaping @Sendable () async throws -> Void) async throws {
+            let task = Task { try await body() }
+            work.withLock { $0 = task }
+            try await supervise(task)
+        }
+        try await withThrowingTaskGroup { group in
+            group.addTask {
+                try await self.engine.lead(as: self.options.name) { leadership in
+                    let session = ReplicaSession(self, while: leadership)
+                    try await supervising { try await session.takeOver() }
+                    try self.begin(session)
+                    defer { self.endLeadership() }
+                    try await supervising { try await self.work(session) }
+                }
+            }
+            // A member that stalls while another one leads must withdraw, or it would win the next election.
+            group.addTask { try await self.watchProgress() }
+            defer { group.cancelAll() }
+            try await group.next()
+        }
+    }
+
+    /// Throws once this member should give way to another one, or when the task is cancelled.
+    private func watchProgress() async throws {
+        while true {
+            try await clock.source.sleep(milliseconds: Self.assessmentMilliseconds)
+            try checkProgress()
+        }
+    }
+
     private func work(_ session: ReplicaSession) async throws {
         try await withThrowingTaskGroup { group in
             group.addTask { try await self.runMaintenance(session) }
@@ -68,11 +105,7 @@ extension Replica {
     /// waits for the disk cannot be interrupted, and would keep the leadership for as long as the disk hangs.
     private func supervise(_ work: Task<Void, any Error>) async throws {
         let (endings, ending) = AsyncStream<Result<Void, any Error>>.makeStream()
-        let watchdog = Task {
-            while (try? await clock.source.sleep(milliseconds: 500)) != nil {
-                do throws(HoldfastError) { try checkProgress() } catch { ending.yield(.failure(error)) }
-            }
-        }
+        let watchdog = Task { do { try await watchProgress() } catch { ending.yield(.failure(error)) } }
         defer {
             watchdog.cancel()
             work.cancel()
@@ -90,22 +123,31 @@ extension Replica {
 
     private func checkFitToLead() throws(HoldfastError) {
         try checkProgress()
-        guard missingSnapshot != nil || isWaitingForSpace || wantsCompaction.withLock({ $0 }) else { return }
+        guard missingSnapshot != nil || isWaitingForSpace || duties.withLock({ $0.wantsCompaction }) else { return }
         throw HoldfastError(
             code: .notLeader,
             message: "This replica is waiting for a snapshot or for disk space, or is compacting its store."
         )
     }
 
-    private func begin(_ session: ReplicaSession) {
-        leading.withLock { $0 = session }
+    private func begin(_ session: ReplicaSession) throws(HoldfastError) {
+        try checkFitToLead()
+        try duties.withLock { (duties) throws(HoldfastError) in
+            precondition(duties.session == nil, "\(options.name) has won a second election while it leads")
+            guard !duties.wantsCompaction else {
+                throw HoldfastError(code: .notLeader, message: "This replica has begun to compact its store.")
+            }
+            duties.session = session
+        }
         options.logger.info("This replica leads", metadata: ["holdfast.member": "\(options.name)"])
     }
 
     private func endLeadership() {
-        leading.withLock { $0 = nil }
-        // Clear the last trim failure, because trimming the log is now the next leader's job.
-        trimming.withLock { $0 = RetryState() }
+        duties.withLock { duties in
+            duties.session = nil
+            // Clear the last trim failure, because trimming the log is now the next leader's job.
+            duties.trimming = RetryState()
+        }
         options.logger.info("This replica does not lead any more", metadata: ["holdfast.member": "\(options.name)"])
     }
 

@@ -4,6 +4,22 @@ internal import Platform
 internal import RegionFailover
 internal import ReplayStore
 
+/// What a maintenance round has learned about the store.
+struct StoreStatus: Sendable {
+    /// The highest applied log index that has been synced to disk.
+    var synced: UInt64
+    var digests: [UInt64: String] = [:]
+    var space: ReplicaSpace?
+}
+
+/// Hands the result of each maintenance round to the task that reports it, which must not wait for the disk.
+struct StoreRounds: Sendable {
+    let last: Lock<StoreStatus>
+    let ended = QueueSignal()
+
+    init(synced: UInt64) { last = Lock(StoreStatus(synced: synced)) }
+}
+
 extension Replica {
     /// The state that is carried from one maintenance round to the next.
     private struct Rounds {
@@ -15,8 +31,8 @@ extension Replica {
     /// The number of maintenance rounds between deletions of old snapshots, each of which costs a request to the log.
     private static let roundsPerDiscard = 5
 
-    /// Syncs the store, reports to the other members, compares digests and frees space, until the task is cancelled.
-    func maintain(_ status: Lock<StoreStatus>) async -> HoldfastError? {
+    /// Syncs and measures the store, and frees space, until the task is cancelled.
+    func maintain(_ status: StoreRounds) async -> HoldfastError? {
         var rounds = Rounds()
         while !Task.isCancelled {
             let store = stateMachine.store
@@ -34,14 +50,25 @@ extension Replica {
         return nil
     }
 
-    private func maintain(_ rounds: inout Rounds, _ status: Lock<StoreStatus>) async throws(HoldfastError) {
-        try await maintainStore(&rounds, status)
-        let stored = status.withLock { $0 }
-        let members = try await exchangeReports(stored)
-        try compareDigests(stored.digests, members)
+    private func maintain(_ rounds: inout Rounds, _ status: StoreRounds) async throws(HoldfastError) {
+        let (stored, pages) = try await stateMachine.store.disk.timing { () async throws(HoldfastError) in
+            let digests = try await stateMachine.storedDigests()
+            let synced = try await sync(rounds.fullDisk) ?? status.last.withLock { $0.synced }
+            let pages = try await stateMachine.store.pageBytes()
+            return (StoreStatus(synced: synced, digests: digests, space: space(liveBytes: pages.live)), pages)
+        }
+        status.last.withLock { $0 = stored }
+        status.ended.wakeAll()
+        guard case .log(let log, let transport) = source else { return }
+        let diskFreeBytes = stored.space?.freeBytes
+        if rounds.compaction.isDue(liveBytes: pages.live, freePageBytes: pages.free, diskFreeBytes: diskFreeBytes) {
+            await compact(&rounds.compaction)
+        } else {
+            duties.withLock { $0.wantsCompaction = false }
+        }
         rounds.number += 1
-        guard case .log(let log, let transport) = source, rounds.number % Self.roundsPerDiscard == 0 else { return }
-        var retention = retention(members, hasTransport: transport != nil)
+        guard rounds.number % Self.roundsPerDiscard == 0 else { return }
+        var retention = retention(condition.withLock { $0.table.members.map(\.report) }, hasTransport: transport != nil)
         if let transport, let newest = try await log.newestSnapshot() {
             retention.snapshot = newest
             await transport.discardSnapshots(of: options.name, before: newest.index)
@@ -49,35 +76,21 @@ extension Replica {
         if !isLeading { growth.withLock { $0.forgetTrimmable(retention) } }
     }
 
-    /// Syncs and measures the store, and compacts it if that is due.
-    private func maintainStore(_ rounds: inout Rounds, _ status: Lock<StoreStatus>) async throws(HoldfastError) {
-        status.withLock { $0.busySince = clock.source.elapsedMilliseconds }
-        defer { status.withLock { $0.busySince = nil } }
-        let digests = try await stateMachine.storedDigests()
+    /// Syncs the store, and returns the index that is on disk; nil if the disk is full.
+    private func sync(_ fullDisk: LogThrottle) async throws(HoldfastError) -> UInt64? {
         do throws(HoldfastError) {
-            let synced = try await stateMachine.sync()
-            status.withLock { $0.synced = synced }
+            return try await stateMachine.sync()
         } catch {
-            // A full disk need not stop the replica. The log keeps the entries after the last synced index that this
-            // member has reported, so their effects can stay in memory until there is space.
-            guard error.isDiskFull, case .log = source else { throw error }
-            if rounds.fullDisk.admit() != nil {
+            // A full disk need not stop the replica. The log keeps the entries after the last index that was synced, so
+            // their effects can stay in memory until there is space.
+            guard error.isDiskFull else { throw error }
+            if fullDisk.admit() != nil {
                 options.logger.error(
                     "The disk is full, so the store cannot be synced",
                     metadata: ["holdfast.error": "\(error)"]
                 )
             }
-        }
-        let pages = try await stateMachine.store.pageBytes()
-        let space = space(liveBytes: pages.live)
-        status.withLock { ($0.digests, $0.space) = (digests, space) }
-        // Compact before reporting: the engine may be unreachable for a long time, and compaction does not need it.
-        if case .log = source,
-            rounds.compaction.isDue(liveBytes: pages.live, freePageBytes: pages.free, diskFreeBytes: space?.freeBytes)
-        {
-            await compact(&rounds.compaction)
-        } else {
-            wantsCompaction.withLock { $0 = false }
+            return nil
         }
     }
 
@@ -85,7 +98,7 @@ extension Replica {
     ///
     /// Each member votes with the digest in its last report; it has no vote on a digest that was stored at another
     /// index.
-    private func compareDigests(_ own: [UInt64: String], _ members: [MemberReport]) throws(HoldfastError) {
+    func compareDigests(_ own: [UInt64: String], _ members: [MemberReport]) throws(HoldfastError) {
         for (index, digest) in own.sorted(by: { $0.key > $1.key }) {
             let votes = members.filter { $0.digestIndex == index && $0.member != options.name }.map(\.digest) + [digest]
             guard votes.count > 1, Set(votes).count > 1 else { continue }

@@ -89,7 +89,8 @@ package final class ReplicaSession: Sendable {
                 )
             }
             state.next += 1
-            state.open.insert(sequence)
+            let isNew = state.open.insert(sequence).inserted
+            assert(isNew, "the sequence number \(sequence) of \(session) is used twice")
             return (sequence, state.respondedBelow)
         }
         defer {

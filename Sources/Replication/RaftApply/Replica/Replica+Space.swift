@@ -87,19 +87,28 @@ extension Replica {
 
     // MARK: A full disk
 
-    package var isWaitingForSpace: Bool { waitsForSpace.withLock { $0 } }
+    package var isWaitingForSpace: Bool { progress.withLock { $0.isWaitingForSpace } }
 
-    /// Marks the replica as waiting for disk space, and logs that once; the caller retries the entry that did not fit.
-    func beginWaitingForSpace(_ error: HoldfastError) {
-        guard !waitsForSpace.withLock({ exchange(&$0, with: true) }) else { return }
-        options.logger.error(
-            "The disk is full. The replica waits, and continues by itself when there is space",
-            metadata: ["holdfast.applied": "\(stateMachine.applied.index)", "holdfast.error": "\(error)"]
-        )
+    /// Returns whether an error of applying entries is a full disk, for which the replica then counts as waiting.
+    ///
+    /// The caller retries the entry that did not fit.
+    func waitsForSpace(after error: HoldfastError) -> Bool {
+        guard error.isDiskFull, stateMachine.failure == nil else { return false }
+        if !progress.withLock({ exchange(&$0.isWaitingForSpace, with: true) }) {
+            options.logger.error(
+                "The disk is full. The replica waits, and continues by itself when there is space",
+                metadata: ["holdfast.applied": "\(stateMachine.applied.index)", "holdfast.error": "\(error)"]
+            )
+        }
+        // The entries before the one that did not fit were committed, but their outcomes were not delivered, so wake
+        // the callers that are waiting for them.
+        hasNewState()
+        return true
     }
 
     func endWaitingForSpace() {
-        if waitsForSpace.withLock({ exchange(&$0, with: false) }) { options.logger.notice("The disk has space again") }
+        guard progress.withLock({ exchange(&$0.isWaitingForSpace, with: false) }) else { return }
+        options.logger.notice("The disk has space again")
     }
 
     /// Throws `full` while this replica's disk is full, because a caller would wait for entries that cannot be applied.
@@ -123,9 +132,17 @@ extension Replica {
         let old: ReplayStore
         do {
             try await checkRoomForSnapshot(isCompaction: true)
-            wantsCompaction.withLock { $0 = true }
+            let isLeading = duties.withLock { duties in
+                duties.wantsCompaction = true
+                return duties.session != nil
+            }
             guard !isLeading else { return }
-            defer { wantsCompaction.withLock { $0 = false } }
+            defer {
+                duties.withLock { duties in
+                    precondition(duties.session == nil, "\(options.name) has become the leader during a compaction")
+                    duties.wantsCompaction = false
+                }
+            }
             old = try await storeChanges.with { try await stateMachine.compact() }
         } catch {
             options.logger.warning("The store cannot be compacted", metadata: ["holdfast.error": "\(error)"])

@@ -8,7 +8,7 @@ package import ReplayStore
 
 extension Replica {
     func retention(_ reports: [MemberReport], hasTransport: Bool) -> LogRetention {
-        let live = members.withLock { $0.live.map(\.member) }
+        let live = condition.withLock { $0.table.live.map(\.member) }
         let held = reports.filter { live.contains($0.member) }.compactMap(\.health?.heldIndex)
         return LogRetention(options: options, members: reports, hasTransport: hasTransport, heldIndices: held)
     }
@@ -88,16 +88,16 @@ extension Replica {
     /// A failed trim only lets the log grow, so this member remains the leader and retries after 10 s.
     private func trimWhereDue(_ log: any ReplicatedLog, _ retention: LogRetention) async throws(HoldfastError) {
         let now = clock.source.elapsedMilliseconds
-        guard trimming.withLock({ $0.isDue(at: now) }) else { return }
+        guard duties.withLock({ $0.trimming.isDue(at: now) }) else { return }
         do throws(HoldfastError) {
             if let through = growth.withLock({ retention.trimIndex($0) }) {
                 try await log.trim(through: through)
                 growth.withLock { $0.trimmed(through: through) }
             }
-            trimming.withLock { $0 = RetryState() }
+            duties.withLock { $0.trimming = RetryState() }
         } catch {
             guard error.isOutage else { throw error }
-            guard trimming.withLock({ $0.failed(error, at: now) }) else { return }
+            guard duties.withLock({ $0.trimming.failed(error, at: now) }) else { return }
             options.logger.warning(
                 "The log cannot be trimmed, and is growing; retrying",
                 metadata: ["holdfast.error": "\(error)"]

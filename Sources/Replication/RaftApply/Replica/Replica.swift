@@ -43,6 +43,9 @@ public struct ReplicaOptions: Sendable {
 
     /// Creates options; all but the name have defaults.
     public init(name: String) { self.name = name }
+
+    /// The time within which a working member reports again, with a margin.
+    var reportMillisecondsMax: Int64 { max(3000, 3 * maintenanceMilliseconds) }
 }
 
 /// One member of a replicated controller: applies the log to its state machine, and proposes commands.
@@ -73,38 +76,27 @@ public final class Replica: Sendable {
     let proposals: ProposalTable
     let board = ConsumerRegistry()
     let leases: LeaseTracker
-    let growth = Lock(LogGrowth())
-    /// The last applied index when this replica was created; nil once ``growth`` includes the entries up to it.
-    let unmeasuredThrough: Lock<UInt64?>
-    let members: Lock<MemberTable>
-    let condition = Lock(ReplicaCondition())
-    let transfer = Lock(SnapshotTransfer())
-    /// When this member last heard from each region, by its own clock.
-    let heard = Lock<[RegionID: Int64]>([:])
-    let leading = Lock<ReplicaSession?>(nil)
-    let trimming = Lock(RetryState())
-    let discarding = Lock(RetryState())
+    let whileLeading: (@Sendable (Replica) async throws -> Void)?
+
+    // State that must agree shares one lock, and its type states the invariant. Only `admission` is ever taken while
+    // another of these is held.
+    let progress = Lock(ReplicaProgress())
+    let duties = Lock(LeaderDuties())
+    let condition: Lock<ReplicaCondition>
+    let growth: Lock<LogGrowth>
     let admission = Lock(SpaceAdmission())
-    let waitsForSpace = Lock(false)
-    /// Whether a compaction is due or running, during which this member must not be the leader.
-    let wantsCompaction = Lock(false)
-    /// Held while entries are applied, and while another store replaces the current one.
-    let storeChanges = AsyncSemaphore(1)
-    let replaced = Lock<UInt64>(0)
+    /// When this member last heard from each region, on its steady clock.
+    let heard = Lock<[RegionID: Int64]>([:])
     /// The allocator of identities for writes that are appended without one; nil until the first such append.
     let numbers = Lock<ReplicaNumbers?>(nil)
-    /// When this member last published its report; nil before the first one.
-    let reportedAt = Lock<Int64?>(nil)
-    let whileLeading: (@Sendable (Replica) async throws -> Void)?
-    let missing = Lock<UInt64?>(nil)
-    /// The last index of the log when this replica connected to it; nil before that.
-    let end = Lock<UInt64?>(nil)
+    /// Held while entries are applied, and while another store replaces the current one.
+    let storeChanges = AsyncSemaphore(1)
 
     /// Set if this replica needs a snapshot and cannot get one: the newest snapshot's index, or 0 if none is published.
     ///
     /// Until it gets a snapshot, the replica applies nothing and cannot be the leader. Its reports prompt the leader to
     /// publish a new snapshot.
-    public var missingSnapshot: UInt64? { missing.withLock { $0 } }
+    public var missingSnapshot: UInt64? { progress.withLock { $0.missingSnapshot } }
 
     /// The index up to which this replica must still catch up with the log; nil once it has.
     ///
@@ -112,7 +104,7 @@ public final class Replica: Sendable {
     /// does not know the index, and always returns nil. To wait for such a replica to catch up, make a linearizable
     /// read.
     public var catchingUpTo: UInt64? {
-        guard let last = end.withLock({ $0 }), last > stateMachine.applied.index else { return nil }
+        guard let last = progress.withLock({ $0.end }), last > stateMachine.applied.index else { return nil }
         return last
     }
 
@@ -120,15 +112,15 @@ public final class Replica: Sendable {
     public var isLeading: Bool { leaderSession != nil }
 
     /// The session for the leader's commands; nil unless this member is the leader.
-    var leaderSession: ReplicaSession? { leading.withLock { $0 } }
+    var leaderSession: ReplicaSession? { duties.withLock { $0.session } }
 
     /// The number of automatic failovers that this replica has performed since it was created.
-    public var automaticFailovers: UInt64 { replaced.withLock { $0 } }
+    public var automaticFailovers: UInt64 { duties.withLock { $0.automaticFailovers } }
 
     /// Why the log could not be trimmed, or its history not be discarded; nil if the last attempts succeeded.
     ///
     /// Until a trim succeeds, the log grows. Everything else works.
-    public var trimFailure: HoldfastError? { trimming.withLock { $0.failure } ?? discarding.withLock { $0.failure } }
+    public var trimFailure: HoldfastError? { duties.withLock { $0.trimming.failure ?? $0.discarding.failure } }
 
     /// The replicated log that this replica reads.
     ///
@@ -177,11 +169,11 @@ public final class Replica: Sendable {
         self.source = source
         self.options = options
         leases = LeaseTracker(time)
-        clock = LogClock(time, stateMachine.time)
+        clock = LogClock(time, stateMachine.time, slackMilliseconds: options.reportMillisecondsMax)
         applied = AppliedSignal(stateMachine.applied.index)
         proposals = ProposalTable(options)
-        members = Lock(MemberTable(options))
-        unmeasuredThrough = Lock(stateMachine.applied.index)
+        condition = Lock(ReplicaCondition(options))
+        growth = Lock(LogGrowth(unmeasuredThrough: stateMachine.applied.index))
     }
 
     /// Applies the log and does the replica's other work, until the task is cancelled or the replica must stop.
@@ -190,7 +182,7 @@ public final class Replica: Sendable {
     ///
     /// - Throws: `HoldfastError`, with the reason why the replica has stopped: `logWentBack`, `logConflict`,
     ///   `unknownCommand`, `digestMismatch`, `needsSnapshot`, `full`, `ioFailed`, `poisoned` or `closed`. A replica
-    ///   that reads a ``ReplicatedLog`` does not stop for a full disk: it waits for space.
+    ///   does not stop for a full disk: it waits for space.
     public func run() async throws {
         let failure = await withTaskGroup(of: HoldfastError?.self) { group in
             group.addTask {
@@ -199,17 +191,18 @@ public final class Replica: Sendable {
                 case .callbacks(let engine): await self.follow(engine)
                 }
             }
-            let status = Lock(StoreStatus(synced: stateMachine.applied.index))
-            group.addTask { await self.maintain(status) }
-            group.addTask {
-                await self.reportWhileStalled(status)
-                return nil
+            // A plug applies entries on a thread of its own. If the disk blocks it, the other tasks must go on.
+            let executor: (any TaskExecutor)? = if case .callbacks = source { globalConcurrentExecutor } else { nil }
+            let status = StoreRounds(synced: stateMachine.applied.index)
+            group.addTask(executorPreference: executor) { await self.maintain(status) }
+            group.addTask(executorPreference: executor) { await self.exchangeReports(status) }
+            group.addTask(executorPreference: executor) { await self.lead() }
+            for loop in [assessCondition, watchRegions] {
+                group.addTask(executorPreference: executor) {
+                    await loop()
+                    return nil
+                }
             }
-            group.addTask {
-                await self.watchRegions()
-                return nil
-            }
-            group.addTask { await self.lead() }
             var failure: HoldfastError?
             for await error in group {
                 failure = failure ?? error
@@ -260,14 +253,8 @@ extension Replica {
                     wait = Backoff()
                 }
             } catch {
-                if error.isDiskFull, stateMachine.failure == nil {
-                    beginWaitingForSpace(error)
-                    // The entries before the one that did not fit on the disk were committed, but their outcomes were
-                    // not delivered, so wake the callers that are waiting for them.
-                    hasNewState()
-                } else if !error.isOutage {
-                    return stateMachine.stop(error)
-                } else if outage.admit() != nil {
+                guard error.isOutage || waitsForSpace(after: error) else { return stateMachine.stop(error) }
+                if error.isOutage, outage.admit() != nil {
                     options.logger.warning("The log cannot be reached", metadata: ["holdfast.error": "\(error)"])
                 }
                 await wait.pause(clock.source)
@@ -303,7 +290,7 @@ extension Replica {
         // Use the read index (`barrier`) as the target for catching up. The log's last index may belong to an internal
         // entry of the engine, which this replica would never apply.
         let present = try await log.barrier()
-        end.withLock { $0 = present }
+        progress.withLock { $0.end = present }
     }
 
     /// Verifies that the log still has the same entry at this replica's applied index.
@@ -340,13 +327,9 @@ extension Replica {
             if let failure = stateMachine.failure { throw failure }
             switch delivery {
             case .entries(let entries):
-                // On a full disk, apply entries one at a time. An acknowledgement can free space, so it must not be
-                // rolled back together with an append that follows it.
-                for batch in isWaitingForSpace ? entries.map({ [$0] }) : [entries] {
-                    try await storeChanges.with { try await take(batch) }
-                    growth.withLock { $0.add(batch) }
-                }
-                endWaitingForSpace()
+                // Count them first: after a full disk, the entries that did fit are not delivered again.
+                growth.withLock { $0.add(entries) }
+                try await storeChanges.with { try await take(entries) }
             case .compacted(let index): return index
             }
         }
@@ -368,10 +351,15 @@ extension Replica {
 
     /// Applies entries, and delivers the outcomes of this process's proposals.
     func take(_ entries: [LogEntry]) async throws(HoldfastError) {
-        let canRetry = if case .log = source { true } else { false }
-        let results = try await stateMachine.apply(entries, survivesFullDisk: canRetry)
-        clock.applied(stateMachine.time)
-        for result in results { proposals.resolve(result) }
-        applied.reach(stateMachine.applied.index)
+        // On a full disk, apply entries one at a time. An acknowledgement can free space, so it must not be rolled back
+        // together with an append that follows it.
+        for batch in isWaitingForSpace ? entries.map({ [$0] }) : [entries] {
+            let results = try await stateMachine.apply(batch, survivesFullDisk: true)
+            assert(results.count == batch.count, "\(batch.count) entries have \(results.count) results")
+            clock.applied(stateMachine.time)
+            for result in results { proposals.resolve(result) }
+            applied.reach(stateMachine.applied.index)
+        }
+        endWaitingForSpace()
     }
 }

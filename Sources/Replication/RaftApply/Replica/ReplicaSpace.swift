@@ -72,7 +72,10 @@ struct SpaceAdmission: Sendable {
         inFlight += bytes
     }
 
-    mutating func release(_ bytes: UInt64) { inFlight -= bytes }
+    mutating func release(_ bytes: UInt64) {
+        precondition(bytes <= inFlight, "\(bytes) bytes are released, and \(inFlight) were admitted")
+        inFlight -= bytes
+    }
 
     /// Counts the bytes of a command that was applied at `index` until every member has reported that index.
     mutating func hold(_ bytes: UInt64, until index: UInt64) { unreported.append((index, bytes)) }

@@ -68,6 +68,7 @@ struct SessionTable: Sendable {
             try delete(RaftRows.sessionKey(oldest.key.bytes), &transaction)
             sessions[oldest.key] = nil
         }
+        assert(sessions[session] == nil, "the session \(session) is opened twice")
         let row = RaftRows.Session(respondedBelow: 1, lastIndex: session.index)
         sessions[session] = Session(row: row)
         try put(row.encoded(), RaftRows.sessionKey(session.bytes), &transaction)
@@ -108,6 +109,7 @@ struct SessionTable: Sendable {
         of id: ProposalID,
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) {
+        assert(sessions[id.session] != nil, "\(id) was executed without a session")
         try removeParts(of: id.sequence, id.session, &transaction)
         let key = RaftRows.outcomeKey(id.session.bytes, id.sequence)
         try put(outcome.encoded(), key, &transaction)

@@ -109,7 +109,8 @@ extension Route {
         "replicas": .list([
             "member": .text, "address?": .text, "syncedIndex": .count, "lag": .count, "silentMs": .integer,
             "disk?": ["freeBytes": .count, "totalBytes": .count, "reserveBytes": .count, "isWaiting": .flag],
-            "diskDelay?": diskDelay, "clockErrorMs?": .integer, "snapshotFailure?": .text,
+            "isObserved": .flag, "pendingMs?": .integer, "diskDelay?": diskDelay, "clockErrorMs?": .integer,
+            "snapshotFailure?": .text,
             "contact?": ["failure?": .text, "failures": .count, "obstacle?": .text],
         ]),
         "disk?": ["freeBytes": .count, "totalBytes": .count], "diskDelay": diskDelay,

@@ -10,8 +10,10 @@ struct ClusterProgress: Sendable {
         var address: String?
         /// The number of log entries by which this replica's synced state is behind the most advanced replica's.
         var lag: UInt64
-        /// For how long this node has been reading the same report of the replica.
+        /// For how long the replica has not reported.
         var silentMilliseconds: Int64
+        /// Whether this node has seen a report of the replica arrive since it started.
+        var isObserved: Bool
         /// Whether its reports arrive on time.
         var isReporting: Bool
         /// By how much its wall clock is ahead of the other replicas'; nil if that is not known.
@@ -46,6 +48,7 @@ struct ClusterProgress: Sendable {
                     address: addresses[member.report.member],
                     lag: furthest - member.report.syncedIndex,
                     silentMilliseconds: member.silentMilliseconds,
+                    isObserved: member.isObserved,
                     isReporting: table.isReporting(member),
                     clockErrorMilliseconds: replica.clockError(of: member, in: table)
                 )
@@ -65,7 +68,7 @@ extension ClusterProgress.Member {
             "silentMs": silentMilliseconds, "missingSnapshot": report.missingSnapshot.json,
             "disk": (report.space?.members.json).json, "diskDelay": report.health?.disk.members,
             "clockErrorMs": clockErrorMilliseconds, "snapshotFailure": report.health?.snapshotFailure,
-            "contact": contact,
+            "contact": contact, "isObserved": isObserved, "pendingMs": report.health?.pendingMs,
         ]
         return members.json
     }

@@ -34,6 +34,8 @@ package struct ClusterStatus: Decodable {
         var clockErrorMs: Int64?
         var snapshotFailure: String?
         var contact: Contact?
+        /// False if `silentMs` comes from the timestamp of a report that the queried node found when it started.
+        var isObserved: Bool?
     }
 
     /// The result of the queried node's last request to a replica; see ``ReplicaContacts``.

@@ -1,4 +1,5 @@
 private import Dispatch
+internal import Holdfast
 internal import Platform
 
 /// Reads a value from the disk for the probes, the metrics and the status, which must not wait for a disk that hangs.
@@ -17,21 +18,21 @@ final class DiskReader<Value: Sendable>: Sendable {
     private let executor: HandedExecutor
     private let state = Lock(State())
 
-    init(timeoutMilliseconds: Int64, _ read: @escaping @Sendable () async -> Value) {
-        (self.timeoutMilliseconds, self.read) = (timeoutMilliseconds, read)
+    /// Creates a reader whose reads count as work of the backend's store.
+    init(_ backend: any Backend, timeoutMilliseconds: Int64, _ read: @escaping @Sendable () async -> Value) {
+        self.timeoutMilliseconds = timeoutMilliseconds
+        self.read = {
+            if let disk = backend.target?.store.disk { await disk.timing { await read() } } else { await read() }
+        }
         executor = HandedExecutor { [queue = DispatchQueue(label: "holdfast.status")] in queue.async(execute: $0) }
-    }
-
-    /// The age of the oldest read that has missed the timeout and is still unfinished; 0 if there is none.
-    var overdueMilliseconds: Int64 {
-        let age = state.withLock { $0.began.first }.map { System.elapsedMilliseconds - $0 } ?? 0
-        return age < timeoutMilliseconds ? 0 : age
     }
 
     /// Returns the current value, or else the previous one; nil if no read has finished yet.
     func value() async -> Value? {
-        guard overdueMilliseconds == 0 else { return state.withLock { $0.last } }
         let now = System.elapsedMilliseconds
+        guard state.withLock({ now - ($0.began.first ?? now) < timeoutMilliseconds }) else {
+            return state.withLock { $0.last }
+        }
         state.withLock { $0.began.append(now) }
         let task = Task.detached(executorPreference: executor) { [read, state] in
             let value = await read()

@@ -76,7 +76,7 @@ extension NodeAPI {
         let delay = observer.delay
         if let diagnosis = delay.diagnosis {
             // A local node with a slow disk is still better than none.
-            let isOwn = replica.map { $0.diskFault != nil || delay.isStalled && $0.hasSubstitute } ?? delay.isStalled
+            let isOwn = replica.map { $0.fault != nil } ?? delay.isStalled
             obstacles.append(Obstacle(reason: "stalled", message: "The disk \(diagnosis).", isShared: !isOwn))
         }
         if let replicated = backend.replicated, let log { obstacles += Self.obstacles(log, replicated) }
@@ -101,7 +101,7 @@ extension NodeAPI {
             obstacles.append(Obstacle(reason: "logUnavailable", message: failure, isShared: !isCutOff))
         }
         // A replica that only trails the end of the log may be as fast as all the others.
-        let isOwn = !replica.isUpToDate || replica.isLagging
+        let isOwn = !replica.isUpToDate || replica.fault?.isOfDisk == false
         if log.lastIndex.map({ backend.appliedIndex < $0 }) ?? isOwn {
             let end = (log.lastIndex ?? replica.catchingUpTo).map { ", but the log ends at \($0)" } ?? ""
             let message = "The replica has applied index \(backend.appliedIndex)\(end). It is catching up."

@@ -106,7 +106,11 @@ extension ClusterStatus {
     }
 
     private func silent(_ replica: Replica) -> Problem {
-        let silence = "Replica \(replica.member) has not reported for \(duration(replica.silentMs))."
+        let silence =
+            replica.isObserved == false
+            ? "The state of replica \(replica.member) is unknown: it has not reported since \(member) started, and its "
+                + "last report is dated \(duration(replica.silentMs)) ago."
+            : "Replica \(replica.member) has not reported for \(duration(replica.silentMs))."
         let effect = "The log grows until it is back or removed."
         if let obstacle = replica.contact?.obstacle {
             return Problem(

@@ -252,6 +252,9 @@ extension ClusterStatus {
                     \(failure.message). It is retried until it succeeds.
                     """,
                 advice: "check the receiver of \(region.region)"
+                    + (isLocal
+                        ? ""
+                        : "; if only the leader cannot reach it, restart the leader, so that another replica delivers")
             )
         }
         let write = [failure.origin, failure.incarnation.map(String.init), failure.sequence.map(String.init)]

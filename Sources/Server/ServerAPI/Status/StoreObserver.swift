@@ -63,9 +63,9 @@ final class StoreObserver: Sendable {
 
     init(_ backend: any Backend, server: @escaping @Sendable () -> ServerState) {
         self.backend = backend
-        defects = DiskReader(timeoutMilliseconds: Self.probeMilliseconds) { backend.defect }
-        refusals = DiskReader(timeoutMilliseconds: Self.probeMilliseconds) { await backend.refusal() }
-        allFacts = DiskReader(timeoutMilliseconds: 2000) {
+        defects = DiskReader(backend, timeoutMilliseconds: Self.probeMilliseconds) { backend.defect }
+        refusals = DiskReader(backend, timeoutMilliseconds: Self.probeMilliseconds) { await backend.refusal() }
+        allFacts = DiskReader(backend, timeoutMilliseconds: 2000) {
             do { return .success(try await StoreFacts(backend, server())) } catch { return .failure(error) }
         }
     }
@@ -91,12 +91,7 @@ final class StoreObserver: Sendable {
         }
     }
 
-    /// How long the disk's operations are taking, including the reads of this observer.
-    var delay: DiskDelay {
-        var delay = backend.target?.store.disk.delay ?? DiskDelay()
-        delay.pendingMs = max(delay.pendingMs, defects.overdueMilliseconds, allFacts.overdueMilliseconds)
-        return delay
-    }
+    var delay: DiskDelay { backend.target?.store.disk.delay ?? DiskDelay() }
 
     /// Throws if a change would only wait behind a transaction that does not finish.
     ///

@@ -3,12 +3,12 @@ private import Synchronization
 
 /// How long a store's disk operations are taking.
 ///
-/// An operation is a transaction or a background checkpoint.
+/// An operation is a transaction, a background checkpoint, or periodic work such as a replica's maintenance round.
 package struct DiskDelay: Sendable, Hashable, Codable {
     /// An operation that takes this long is slow.
-    static let slowMilliseconds: Int64 = 1000
+    package static let slowMilliseconds: Int64 = 1000
     /// The disk is faulty once one operation, or a run of slow ones, has taken this long.
-    private static let faultMilliseconds: Int64 = 5000
+    package static let faultMilliseconds: Int64 = 5000
 
     /// The age of the oldest unfinished operation; 0 if there is none.
     package var pendingMs: Int64 = 0
@@ -21,8 +21,8 @@ package struct DiskDelay: Sendable, Hashable, Codable {
 
     package init() {}
 
-    /// Whether no operation has been slow recently.
-    package var isPrompt: Bool { slowOperations == 0 }
+    /// The mean duration of the recent slow operations; 0 if there were none.
+    package var meanSlowMs: Int64 { slowMs / Int64(max(1, slowOperations)) }
     /// Whether an operation does not finish.
     package var isStalled: Bool { pendingMs >= Self.faultMilliseconds }
     /// Whether the disk is stalled or persistently slow.
@@ -68,7 +68,16 @@ package final class DiskWatch: Sendable {
     private let transactionBegan = Atomic<UInt64>(0)
     private let checkpointBegan = Atomic<UInt64>(0)
     private let isOnCallersThread = Atomic(false)
-    private let slow = Lock(SlowRun())
+    private let state = Lock(State())
+
+    private struct State: Sendable {
+        var slow = SlowRun()
+        var clock = SteadyClock(at: DiskWatch.now)
+        /// When each unfinished call of ``DiskWatch/timing(_:)`` began, on `clock`, oldest first.
+        var began: [Int64] = []
+    }
+
+    private static var now: Int64 { Int64(System.monotonicNanoseconds / 1_000_000) }
 
     /// The age of the running transaction in milliseconds; 0 if there is none.
     package var transactionMilliseconds: Int64 { Self.age(transactionBegan.load(ordering: .relaxed)) }
@@ -78,7 +87,26 @@ package final class DiskWatch: Sendable {
 
     package var delay: DiskDelay {
         let pending = max(transactionMilliseconds, Self.age(checkpointBegan.load(ordering: .relaxed)))
-        return slow.withLock { $0.delay(pending: pending, now: Int64(System.monotonicNanoseconds / 1_000_000)) }
+        return state.withLock { state in
+            let now = Self.now
+            let steady = state.clock.advance(to: now)
+            return state.slow.delay(pending: max(pending, steady - (state.began.first ?? steady)), now: now)
+        }
+    }
+
+    /// Runs work that is quick on a healthy disk, and counts it as an unfinished operation, whatever it waits for.
+    ///
+    /// The work also waits while the whole process gets no processor time, so its age grows only as long as some task
+    /// keeps reading ``delay``.
+    package func timing<Value, Failure: Error>(_ work: () async throws(Failure) -> Value) async throws(Failure) -> Value
+    {
+        let began = state.withLock { state in
+            let steady = state.clock.advance(to: Self.now)
+            state.began.append(steady)
+            return steady
+        }
+        defer { state.withLock { if let index = $0.began.firstIndex(of: began) { $0.began.remove(at: index) } } }
+        return try await work()
     }
 
     func beginTransaction(isOnCallersThread: Bool) {
@@ -89,7 +117,8 @@ package final class DiskWatch: Sendable {
     /// Records that the transaction has ended at `now`, in monotonic nanoseconds.
     func endTransaction(at now: UInt64) {
         let duration = Int64((now - transactionBegan.exchange(0, ordering: .relaxed)) / 1_000_000)
-        if duration >= DiskDelay.slowMilliseconds { slow.withLock { $0.add(duration, now: Int64(now / 1_000_000)) } }
+        guard duration >= DiskDelay.slowMilliseconds else { return }
+        state.withLock { $0.slow.add(duration, now: Int64(now / 1_000_000)) }
     }
 
     /// Runs a background checkpoint.
