@@ -185,9 +185,34 @@ import TextFormats
         try await until { isDone.withLock { $0 } }
     }
 
+    @Test("a callback that waits for entries which do not fit on the disk is let go") func refusedPause() async throws {
+        let handed = ApplyQueue()
+        handed.put(LogEntry(index: 1, command: [1]))
+        let result = Lock<Bool?>(nil)
+        Task {
+            let pause = await handed.pause()
+            result.withLock { $0 = pause != nil }
+        }
+        try await until {
+            result.withLock { $0 != nil }
+        } step: {
+            handed.refusePauses()
+        }
+        #expect(result.withLock { $0 } == false && handed.bytes == 1)
+    }
+
     @Test("a proposal that the engine never answers ends in time") func silent() async throws {
         let directory = try TemporaryDirectory()
         let plug = try await Plugs.open(directory.appending("m"), change: { $0.proposalMilliseconds = 100 })
+        let index = Lock<UInt64>(0)
+        plug.connect { entry in
+            index.withLock { index in
+                index += 1
+                plug.apply(entry, at: index)
+            }
+        }
+        // An empty member would first wait for a read, and so would not propose the command at all.
+        try await until { (try? await ReplicatedController(plug).checkDigest()) != nil }
         let (answers, answer) = AsyncStream<Void>.makeStream()
         plug.connect { _ in
             // In a task of its own, which is not cancelled.

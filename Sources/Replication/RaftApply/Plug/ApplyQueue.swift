@@ -49,6 +49,8 @@ final class ApplyQueue: Sendable {
     /// The highest index that the engine has delivered.
     var last: UInt64 { state.withLock { $0.last } }
 
+    var isEnded: Bool { state.withLock { $0.isEnded } }
+
     /// The total size of the queued entries, in bytes.
     var bytes: Int { state.withLock { $0.bytes } }
 
@@ -75,7 +77,8 @@ final class ApplyQueue: Sendable {
 
     /// Waits until all entries delivered so far are applied, and then pauses the apply loop.
     ///
-    /// - Returns: A continuation that restarts the apply loop when it is resumed; nil if the replica has stopped.
+    /// - Returns: A continuation that restarts the apply loop when it is resumed; nil if the replica has stopped, or
+    ///   after ``refusePauses()``.
     func pause() async -> CheckedContinuation<Void, Never>? {
         await withCheckedContinuation { waiting in
             let isEnded = state.withLock { state in
@@ -84,6 +87,11 @@ final class ApplyQueue: Sendable {
             }
             if isEnded { waiting.resume(returning: nil) } else { wake() }
         }
+    }
+
+    /// Ends the pending calls of ``pause()`` without a pause, because the entries before them cannot be applied now.
+    func refusePauses() {
+        for pause in state.withLock({ exchange(&$0.pauses, with: []) }) { pause.waiting.resume(returning: nil) }
     }
 
     /// Resumes the apply loop with the next batch or pause request, if the loop is waiting in `next()`.
@@ -102,6 +110,7 @@ final class ApplyQueue: Sendable {
             await withCheckedContinuation { reader in
                 let (step, isEnded, blocked) = state.withLock { state in
                     let step = state.next()
+                    precondition(state.reader == nil, "two tasks apply the entries of one plug")
                     if step == nil, !state.isEnded { state.reader = reader }
                     return (step, state.isEnded, state.takeBlocked())
                 }

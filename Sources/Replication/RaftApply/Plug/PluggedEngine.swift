@@ -23,18 +23,25 @@ final class PluggedEngine: ConsensusEngine {
     private enum Note: Codable {
         /// A no-op whose index serves as the barrier for a linearizable read; the random number makes it unique.
         case read(UInt64)
-        case report(MemberReport)
+        /// `leads` says whether the member does the leader's work because the engine names it, which counts as a claim.
+        /// Earlier versions omit it.
+        case report(MemberReport, leads: Bool?)
         case forget(String)
-        /// The process with this ID claims the leadership, or renews its claim.
-        case lead(UInt64)
+        /// The process with this ID claims the leadership, or renews its claim; see ``LeaderClaims``.
+        case lead(UInt64, after: UInt64?)
     }
 
     private struct State: Sendable {
         var connection: Connection?
         var isClosed = false
+        /// The last report of each member, and when it arrived, on `steady`.
         var reports: [String: (report: MemberReport, at: Int64)] = [:]
-        /// The process that has claimed the leadership last, and when this member learned of it.
-        var leader: (process: UInt64, at: Int64)
+        var steady: SteadyClock
+        var claims: LeaderClaims
+        /// Whether this member is doing the leader's work.
+        var isWorking = false
+        /// When the engine last delivered an entry of this process, which shows that it can write and read the log.
+        var confirmedAt: Int64?
         /// This process's proposals that the engine has not delivered yet, keyed by the hash of their bytes.
         var expected: [Hash128: AsyncStream<IndexResult>.Continuation] = [:]
         /// When `forceCommit` last proposed a no-op, in milliseconds of the monotonic clock.
@@ -61,9 +68,8 @@ final class PluggedEngine: ConsensusEngine {
 
     init(_ stateMachine: FailoverStateMachine, _ options: ReplicaOptions, _ source: any TimeSource) {
         (self.stateMachine, self.options, self.source) = (stateMachine, options, source)
-        // Another member may already be the leader, so begin as if an unknown process had just claimed the leadership.
-        // This member then campaigns only if that claim expires without being renewed.
-        state = Lock(State(leader: (0, source.elapsedMilliseconds)))
+        let now = source.elapsedMilliseconds
+        state = Lock(State(steady: SteadyClock(at: now), claims: LeaderClaims(at: now)))
     }
 
     func connect(_ connection: Connection) { state.withLock { if !$0.isClosed { $0.connection = connection } } }
@@ -204,40 +210,61 @@ final class PluggedEngine: ConsensusEngine {
         HoldfastError(code: code, message: "The engine: \(what).")
     }
 
-    /// Gives each caller that is waiting for one of these entries the log index at which its entry was committed.
-    func resolve(_ entries: [LogEntry]) {
-        guard state.withLock({ !$0.expected.isEmpty }) else { return }
-        for entry in entries {
-            let key = XXH3.hash128(entry.command.span)
-            state.withLock { $0.expected.removeValue(forKey: key) }?.yield(.success(entry.index))
-        }
+    // MARK: Committed entries
+
+    /// Receives a committed entry on the engine's thread.
+    ///
+    /// Only commands wait for the disk. Notes take effect here, so that a member whose disk hangs still sees the other
+    /// members' reports and claims.
+    func deliver(_ entry: LogEntry) {
+        let isNote = entry.command.first == 0
+        if isNote { take(entry) }
+        resolve(entry)
+        handed.put(isNote ? LogEntry(index: entry.index, command: []) : entry)
     }
 
-    // MARK: Notes
+    /// Gives the caller that is waiting for this entry the log index at which it was committed.
+    private func resolve(_ entry: LogEntry) {
+        guard state.withLock({ !$0.expected.isEmpty }) else { return }
+        let key = XXH3.hash128(entry.command.span)
+        let waiting = state.withLock { state in
+            let waiting = state.expected.removeValue(forKey: key)
+            if waiting != nil { state.confirmedAt = source.elapsedMilliseconds }
+            return waiting
+        }
+        waiting?.yield(.success(entry.index))
+    }
 
-    static func isNote(_ entry: LogEntry) -> Bool { entry.command.first == 0 }
-
-    /// Applies a control entry, such as a member's report or a leadership claim, to this member's in-memory state.
-    func take(_ entry: LogEntry) {
+    /// Applies a note, such as a member's report or a leadership claim, to this member's in-memory state.
+    private func take(_ entry: LogEntry) {
         guard let note = try? JSONDecoder().decode(Note.self, from: Data(entry.command.dropFirst())) else { return }
         let now = source.elapsedMilliseconds
         state.withLock { state in
             switch note {
             case .read: break
-            case .report(let report): state.reports[report.member] = (report, now)
+            case .report(let report, let leads):
+                state.reports[report.member] = (report, state.steady.advance(to: now))
+                // A member of an earlier version does not report whether it leads. If the engine names leaders, it may.
+                guard leads ?? (state.connection?.isLeading != nil) else { return }
+                state.claims.add(of: LeaderClaims.otherProcess, at: entry.index, after: nil, now: now)
             case .forget(let member): state.reports[member] = nil
-            case .lead(let process): state.leader = (process, now)
+            case .lead(let process, let previous):
+                state.claims.add(of: process, at: entry.index, after: previous, now: now)
             }
         }
     }
 
-    func report(_ member: MemberReport) async throws(HoldfastError) { try await send(.report(member)) }
+    // MARK: Reports
+
+    func report(_ member: MemberReport) async throws(HoldfastError) {
+        try await send(.report(member, leads: isNamed && state.withLock { $0.isWorking }))
+    }
 
     func forget(member: String) async throws(HoldfastError) { try await send(.forget(member)) }
 
     func members() async -> [MemberReport] {
-        let oldest = source.elapsedMilliseconds - Self.goneMilliseconds
-        return state.withLock { state in
+        state.withLock { state in
+            let oldest = state.steady.advance(to: source.elapsedMilliseconds) - Self.goneMilliseconds
             state.reports = state.reports.filter { $0.value.at > oldest }
             return state.reports.values.map(\.report).sorted { $0.member < $1.member }
         }
@@ -245,36 +272,51 @@ final class PluggedEngine: ConsensusEngine {
 
     // MARK: Leadership
 
+    /// Whether the engine names this member as its leader.
+    private var isNamed: Bool { state.withLock { $0.connection?.isLeading }?() ?? false }
+
     /// Whether this member believes that it is the leader.
     private var leads: Bool {
-        if let isLeading = state.withLock({ $0.connection?.isLeading }) { return isLeading() }
-        return state.withLock { $0.leader.process } == process && !isClaimOver
+        if isNamed { return state.withLock { $0.confirmedAt }.map(isRecent) ?? false }
+        let claims = state.withLock { $0.claims }
+        return claims.process == process && isRecent(claims.seenAt)
     }
 
-    private var isClaimOver: Bool {
-        let age = source.elapsedMilliseconds - state.withLock { $0.leader.at }
-        return age > Self.claimRounds * options.maintenanceMilliseconds
+    /// Whether a claim that was seen at `time` is still valid.
+    private func isRecent(_ time: Int64) -> Bool {
+        let hasNamedLeader = state.withLock { $0.connection?.isLeading != nil }
+        // Short rounds must not take the work away from the engine's leader whenever it is busy for a moment.
+        let round = max(options.maintenanceMilliseconds, hasNamedLeader ? 1000 : 0)
+        return source.elapsedMilliseconds - time <= Self.claimRounds * round
     }
 
-    /// Proposes a claim to the leadership, unless the application has supplied the engine's own `isLeading` check.
-    private func claim() async {
-        guard state.withLock({ $0.connection?.isLeading == nil }) else { return }
+    /// Proposes a claim that follows `claims`.
+    ///
+    /// The reports of a member that the engine names serve as its claims.
+    private func claim(following claims: LeaderClaims) async {
+        guard !isNamed else { return }
         // Ignore a failure: the loops in `lead(as:_:)` repeat the claim.
-        _ = try? await send(.lead(process))
+        _ = try? await send(.lead(process, after: claims.index))
     }
 
     func lead(as member: String, _ body: @escaping @Sendable (Leadership) async throws -> Void) async throws {
         let round = options.maintenanceMilliseconds
         while !leads {
-            if isClaimOver { await claim() }
+            let claims = state.withLock { $0.claims }
+            if !isRecent(claims.seenAt) { await claim(following: claims) }
             try await source.sleep(milliseconds: Int64.random(in: round / 8...round / 4))
         }
+        state.withLock { $0.isWorking = true }
+        defer { state.withLock { $0.isWorking = false } }
         try await withThrowingTaskGroup { group in
             group.addTask { try await body(Leadership(member: member, token: [])) }
             group.addTask {
+                // A substitute may be leading. Make it stop now, or each would keep expiring the other's session.
+                if self.isNamed { _ = try? await self.send(.lead(LeaderClaims.otherProcess, after: nil)) }
                 while self.leads {
                     try await self.source.sleep(milliseconds: round / 2)
-                    if self.leads { await self.claim() }
+                    let claims = self.state.withLock { $0.claims }
+                    if claims.process == self.process { await self.claim(following: claims) }
                 }
             }
             try await group.next()

@@ -44,15 +44,9 @@ public final class RaftPlug: Sendable {
     ) {
         let engine = PluggedEngine(stateMachine, options, time)
         // A callback may block a thread of Swift's cooperative pool until entries are applied. To avoid a deadlock, the
-        // plug applies them on its own queue. `whileLeading` runs on the global executor, so that it cannot stall that
-        // queue.
+        // plug applies them on its own queue.
         let thread = DispatchQueue(label: "holdfast.plug")
-        let work = whileLeading.map { work -> @Sendable (Replica) async throws -> Void in
-            { replica in
-                try await withTaskExecutorPreference(globalConcurrentExecutor) { try await work(replica) }
-            }
-        }
-        let replica = Replica(stateMachine, engine, .callbacks(engine), options, work, time)
+        let replica = Replica(stateMachine, engine, .callbacks(engine), options, whileLeading, time)
         (self.engine, self.replica) = (engine, replica)
         running = Task(executorPreference: HandedExecutor { thread.async(execute: $0) }) {
             // Ignore the error here: it is also stored in `stateMachine.failure`, from which later calls throw it.
@@ -64,7 +58,8 @@ public final class RaftPlug: Sendable {
     ///
     /// - Parameters:
     ///   - isLeading: Returns whether this member is the engine's leader; it must not block. Without it, the members
-    ///     elect a leader through the log, which costs log entries every second.
+    ///     elect a leader through the log, which costs log entries every second. They also do so while the engine's
+    ///     leader is stalled or has stopped, so another member can lead in its place.
     ///   - readIndex: Returns the engine's read index: everything that was committed before the call is at or below it.
     ///     Without it, each linearizable read is an entry of the log.
     ///   - propose: Proposes an entry, and must work on followers too. ``apply(_:at:)`` must then receive the same
@@ -87,14 +82,14 @@ public final class RaftPlug: Sendable {
     /// or after the index in `stateMachine.applied`. If the member has stopped, the call does nothing, and every
     /// snapshot fails.
     public func apply(_ entry: some Sequence<UInt8>, at index: UInt64) {
-        engine.handed.put(LogEntry(index: index, command: Array(entry)))
+        engine.deliver(LogEntry(index: index, command: Array(entry)))
     }
 
     /// Blocks until every delivered entry has been applied and is durable.
     ///
     /// Only some engines need this call, such as those that truncate their log without taking a snapshot.
     ///
-    /// - Throws: `HoldfastError`, with `ioFailed`, `closed`, or the reason why the member has stopped.
+    /// - Throws: `HoldfastError`, with `full`, `ioFailed`, `closed`, or the reason why the member has stopped.
     public func sync() throws(HoldfastError) {
         try wait { () async throws(HoldfastError) in
             try await self.pause().resume()
@@ -209,7 +204,10 @@ public final class RaftPlug: Sendable {
     /// Waits until every delivered entry is applied, then pauses the apply loop until the caller resumes the returned
     /// continuation.
     private func pause() async throws(HoldfastError) -> CheckedContinuation<Void, Never> {
-        if let pause = await engine.handed.pause() { return pause }
+        while !engine.handed.isEnded {
+            try replica.checkNotWaitingForSpace()
+            if let pause = await engine.handed.pause() { return pause }
+        }
         throw replica.stateMachine.failure ?? .plugClosed
     }
 

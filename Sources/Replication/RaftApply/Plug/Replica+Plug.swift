@@ -1,3 +1,4 @@
+internal import Holdfast
 internal import Platform
 internal import ReplayFormat
 internal import ReplayStore
@@ -24,16 +25,32 @@ extension Replica {
     }
 
     private func take(_ entries: [LogEntry], of engine: PluggedEngine) async throws(HoldfastError) {
-        engine.resolve(entries)
-        // Skip empty entries, which are internal to the engine, and control entries (notes), which are handled below.
-        let commands = entries.filter { !$0.command.isEmpty && !PluggedEngine.isNote($0) }
+        // The engine's own entries are empty, and so are the notes by now.
+        let commands = entries.filter { !$0.command.isEmpty }
         if let first = commands.first {
             if stateMachine.applied.index == 0 { engine.begin.withLock { $0 = first.index } }
             if let begin = engine.begin.withLock({ $0 }) { try checkBegin(begin, commands) }
-            try await take(commands)
+            guard try await takeWhenSpaceAllows(commands, from: engine.handed) else { return }
         }
-        for note in entries where PluggedEngine.isNote(note) { engine.take(note) }
         if let last = entries.last { applied.reach(last.index) }
+    }
+
+    /// Applies commands, and retries while the disk is full; returns false if the task is cancelled before they fit.
+    private func takeWhenSpaceAllows(_ commands: [LogEntry], from queue: ApplyQueue) async throws(HoldfastError) -> Bool
+    {
+        var wait = Backoff()
+        repeat {
+            do throws(HoldfastError) {
+                try await take(commands)
+                return true
+            } catch {
+                guard waitsForSpace(after: error) else { throw error }
+            }
+            // A callback that waits for these entries would block the engine's thread until there is space.
+            queue.refusePauses()
+            await wait.pause(clock.source)
+        } while !Task.isCancelled
+        return false
     }
 
     /// Throws `needsSnapshot` if this member started empty in the middle of the log.
