@@ -40,6 +40,7 @@ jobs:
           - Tools/test --all
           - Tools/test --long
           - Tools/test --sanitizers
+          - Tests/Simulation/run --seed "${HOLDFAST_SEED}000000" --seconds 3600
           - Tests/Histories/run --setup local --seconds 3600 --jobs 4
           - Tests/Histories/run --setup replicas --seconds 3600 --jobs 4
           # This also builds the tests without the trait Etcd, which .ci/run does not.

@@ -1,0 +1,230 @@
+import Holdfast
+import RaftApply
+
+/// The members, their consensus engine, and the program that each member runs.
+final class Cluster: @unchecked Sendable {
+    enum Engine {
+        case none
+        case log(LogService)
+        case raft(RaftEngine)
+    }
+
+    let members: [Member]
+    let engine: Engine
+    let configuration: FailoverConfiguration
+    /// The regions to which the leader delivers.
+    var regions: [any Region] = []
+    /// How far wrong clocks may have moved the log's time so far, in milliseconds.
+    ///
+    /// It never shrinks, because the log's time never goes back.
+    var clockTolerance: Int64 = 10_000
+    /// When it last happened that no majority of the replicas exchanged reports.
+    var majorityAwayAt: Int64?
+    private let plan: Plan
+
+    init(_ plan: Plan, _ configuration: FailoverConfiguration) throws {
+        self.plan = plan
+        self.configuration = configuration
+        members = try (0..<plan.members).map(Member.init)
+        engine =
+            switch plan.setup {
+            case .local: .none
+            case .log: .log(LogService())
+            default: .raft(RaftEngine(voters: plan.members, plan.setup, snapshotEveryEntries: plan.logEntries))
+            }
+    }
+
+    var engineHost: Host? {
+        switch engine {
+        case .none: nil
+        case .log(let service): service.endpoint.host
+        case .raft(let raft): raft.endpoint.host
+        }
+    }
+
+    /// The number of entries that the engine stores.
+    var logEntries: Int {
+        switch engine {
+        case .none: 0
+        case .log(let service): service.log.entries.count
+        case .raft(let raft): raft.entries.count
+        }
+    }
+
+    /// Whether a member receives the current reports of another one.
+    func hearsAnother(_ member: Member) -> Bool {
+        guard let engineHost else { return false }
+        let connected = members.filter { $0.controller != nil && $0.host.isConnected(to: engineHost) }
+        let needed = if case .raft = engine { members.count / 2 + 1 } else { 2 }
+        return connected.count >= needed && connected.contains { $0 === member } && !member.host.getsNoEntries
+    }
+
+    func holdElection(milliseconds: Int64) {
+        switch engine {
+        case .none: break
+        case .log(let service): service.holdElection(milliseconds: milliseconds)
+        case .raft(let raft): raft.holdElection(milliseconds: milliseconds)
+        }
+    }
+
+    func wipe(_ member: Member) throws {
+        try member.kill(losingDisk: true)
+        if case .raft(let raft) = engine { raft.wipe(member.number) }
+    }
+
+    // MARK: The members' program
+
+    func start(_ member: Member) {
+        member.start { [self] member, process in
+            var options = StoreOptions(logger: report.logger(for: process.endpoint))
+            options.listens = false
+            // A kill copies every file, so a large reserve would only make it slow.
+            options.acknowledgeReserveBytes = 1 << 20
+            if case .none = engine { return try await runLocalController(member, process, options) }
+            let machine = try await FailoverStateMachine.open(
+                at: process.directory + "/state",
+                cluster: Array("memory".utf8),
+                options: options
+            )
+            do { try await runReplica(machine, member, process) } catch {
+                await machine.close()
+                throw error
+            }
+            await machine.close()
+        }
+    }
+
+    private func runLocalController(_ member: Member, _ process: Member.Process, _ options: StoreOptions) async throws {
+        let controller = try await RegionFailoverController.openOrCreate(
+            at: process.directory + "/state",
+            configuration: configuration,
+            options: options,
+            time: member.clock
+        )
+        process.controller = .local(controller)
+        let delivery = Task { try await deliver(.local(controller), from: process.endpoint) }
+        let failure = await controller.tickUntilCancelled(isLocalAlive: false)
+        delivery.cancel()
+        _ = await delivery.result
+        await controller.close()
+        if let failure { throw failure }
+    }
+
+    private func runReplica(_ machine: FailoverStateMachine, _ member: Member, _ process: Member.Process) async throws {
+        var options = ReplicaOptions(name: member.host.name)
+        options.logger = report.logger(for: process.endpoint)
+        options.logRetainedEntries = plan.logEntries / 4
+        options.snapshotEveryBytes = 128 * plan.logEntries
+        options.logRetainedBytes = 128 * plan.logEntries
+        let work: @Sendable (Replica) async throws -> Void = { [self] replica in
+            try await deliver(.replicated(ReplicatedController(replica)), from: process.endpoint)
+        }
+        switch engine {
+        case .none: preconditionFailure("a replica needs an engine")
+        case .log(let service):
+            let replica = Replica(
+                machine,
+                service.connect(from: process.endpoint),
+                transport: PeerSnapshots(process: process, members: members),
+                options: options,
+                whileLeading: work,
+                time: member.clock
+            )
+            process.controller = .replicated(ReplicatedController(replica))
+            try await replica.run()
+        case .raft(let raft):
+            let plug = RaftPlug(machine, options: options, whileLeading: work, time: member.clock)
+            let started = Result { try raft.start(member.number, plug, at: process.endpoint, in: process.directory) }
+            if case .success = started {
+                process.controller = .replicated(ReplicatedController(plug))
+                while machine.failure == nil, await pause(1000) {}
+            }
+            let failure = machine.failure
+            await plug.close()
+            if let failure { throw failure }
+            try started.get()
+        }
+    }
+
+    /// The leader's work: it delivers the queues, and readmits the regions that have returned.
+    private func deliver(_ controller: Controller, from endpoint: Endpoint) async throws {
+        let target = controller.target
+        while target.machine == nil { try await Task.sleep(for: .milliseconds(100)) }
+        let receivers = regions.map { ($0.id, Receiver(region: $0, sender: endpoint) as any ReplayTarget) }
+        async let _: Void = { while await pause(1000) { await target.readmitReturned() } }()
+        try await ReplayService(target, targets: Dictionary(uniqueKeysWithValues: receivers), graceMilliseconds: 5000)
+            .run()
+    }
+}
+
+/// Each member keeps its snapshots on its own disk, and the others fetch them over the network.
+private struct PeerSnapshots: SnapshotTransport {
+    let process: Member.Process
+    let members: [Member]
+
+    private static func files(of process: Member.Process) -> DirectoryTransport {
+        DirectoryTransport(path: process.directory + "/snapshots")
+    }
+
+    func offer(_ path: String, _ manifest: SnapshotManifest) async throws(HoldfastError) -> SnapshotManifest {
+        try await Self.files(of: process).offer(path, manifest)
+    }
+
+    func fetch(_ manifest: SnapshotManifest, to path: String) async throws(HoldfastError) {
+        await pause(10...2000)
+        guard let owner = members.first(where: { $0.host.name == manifest.member })?.process,
+            owner.endpoint.host.isConnected(to: process.endpoint.host)
+        else { throw HoldfastError(code: .logUnavailable, message: "\(manifest.member) cannot be reached.") }
+        try await Self.files(of: owner).fetch(manifest, to: path)
+        report.count(.installedSnapshot)
+    }
+
+    func discardSnapshots(of member: String, before index: UInt64) {
+        Self.files(of: process).discardSnapshots(of: member, before: index)
+    }
+}
+
+/// A client of the members, behind a load balancer that moves on to the next member after a failure.
+final class Client: @unchecked Sendable {
+    let endpoint: Endpoint
+    private let members: [Member]
+    private var current: Int
+
+    init(_ name: String, of cluster: Cluster) {
+        endpoint = Endpoint(Host(name))
+        members = cluster.members
+        current = .random(in: members.indices)
+    }
+
+    func call<Value: Sendable>(
+        timeoutMilliseconds: Int64 = 2000,
+        _ body: @escaping @Sendable (Controller) async throws -> Value
+    ) async throws -> Value {
+        let chosen = current
+        do {
+            guard let process = members[chosen].process, let controller = process.controller else {
+                await pause(1...10)
+                throw RegionUnavailable("connection refused", isUnreachable: true)
+            }
+            return try await network.call(
+                from: endpoint,
+                to: process.endpoint,
+                timeoutMilliseconds: timeoutMilliseconds
+            ) {
+                try await body(controller)
+            }
+        } catch {
+            if current == chosen { moveOn() }
+            throw error
+        }
+    }
+
+    func moveOn() { current = (current + 1) % members.count }
+
+    /// Repeats a call until it succeeds.
+    func retrying<Value: Sendable>(_ body: @escaping @Sendable (Controller) async throws -> Value) async -> Value {
+        while true {
+            do { return try await call(body) } catch { await pause(50...200) }
+        }
+    }
+}

@@ -1,0 +1,59 @@
+import ArgumentParser
+
+/// What the regions use as their controller.
+enum Setup: String, CaseIterable, ExpressibleByArgument {
+    case local
+    /// Replicas that read a `ReplicatedLog`.
+    case log
+    /// Replicas on a `RaftPlug` that has only `propose`, and on plugs that also have the other closures.
+    case plug
+    case plugWithIsLeading
+    case plugWithReadIndex
+    case plugWithBoth
+}
+
+/// The settings of one run: those of the command line, and random ones for the rest.
+struct Plan: CustomStringConvertible {
+    enum Workload: String, CaseIterable, ExpressibleByArgument { case queues, database }
+    enum Victim: String, CaseIterable, ExpressibleByArgument { case leader, follower }
+
+    let setup: Setup
+    let members: Int
+    let workload: Workload
+    let hasLimits: Bool
+    let faults: [Fault]
+    let victim: Victim?
+    let overlap: Int?
+    let rounds: Int
+    let leaseMilliseconds: Int64 = choose([3000, 5000, 5000])
+    /// The longest pause of a writer between two writes.
+    let pauseMilliseconds: Int64 = choose([300, 2000, 2000, 2000])
+    /// Roughly how many entries the log keeps.
+    ///
+    /// Few make snapshots common.
+    let logEntries: UInt64 = choose([64, 256, 1024])
+
+    init(_ given: Simulation) {
+        let setups = (Setup.allCases + [.log, .log, .plug]).filter {
+            $0 != .local || given.faults.allSatisfy(\.appliesToLocalController)
+        }
+        let setup = given.setup ?? choose(setups)
+        self.setup = setup
+        members = setup == .local ? 1 : given.members ?? choose([3, 3, 3, 3, 3, 5])
+        workload = given.workload ?? (Int.random(in: 0..<6) == 0 ? .database : .queues)
+        hasLimits = workload == .queues && given.limits ?? .random()
+        // Each seed enables only a few faults, so that rare pairs of them meet (swarm testing).
+        let possible = Fault.allCases.filter { setup != .local || $0.appliesToLocalController }
+        faults = given.faults.isEmpty ? Array(possible.shuffled().prefix(.random(in: 2...8))) : given.faults
+        victim = given.victim
+        overlap = given.overlap
+        rounds = given.rounds ?? choose(workload == .database ? [4, 8] : [4, 8, 8, 24])
+    }
+
+    var description: String {
+        "\(setup), \(members) members, \(workload)\(hasLimits ? " with limits" : ""), \(rounds) rounds of "
+            + faults.map(\.rawValue).joined(separator: " ")
+    }
+}
+
+func choose<Value>(_ values: [Value]) -> Value { values[.random(in: values.indices)] }

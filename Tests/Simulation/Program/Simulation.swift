@@ -1,0 +1,51 @@
+import ArgumentParser
+import CScheduler
+import Foundation
+
+@main struct Simulation: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        abstract: "Runs a deployment under a seeded scheduler with virtual time, injects faults, and checks it.",
+        discussion: "The seed selects every setting that is not given."
+    )
+
+    @Option(help: "The seed, which reproduces the run exactly.") var seed: UInt64 = 0
+    @Option(help: "What the regions use as their controller.") var setup: Setup?
+    @Option(help: "The number of replicas: 3 or 5.") var members: Int?
+    @Option(help: "What the regions write.") var workload: Plan.Workload?
+    @Option(help: "Whether the queues have limits.") var limits: Bool?
+    @Option(name: .customLong("fault"), help: "A fault to inject; repeat it for several.") var faults: [Fault] = []
+    @Option(help: "The member that gets the faults. With the leader, those of regions go to the primary.") var victim:
+        Plan.Victim?
+    @Option(help: "The number of faults in each round.") var overlap: Int?
+    @Option(help: "The number of rounds of faults.") var rounds: Int?
+    @Flag(help: "Runs the conformance suites on the simulated engines instead.") var conformance = false
+    @Flag(help: "Prints the library's log and every fault.") var verbose = false
+
+    func validate() throws {
+        guard [nil, 3, 5].contains(members) else { throw ValidationError("--members must be 3 or 5.") }
+        guard overlap ?? 1 > 0, rounds ?? 0 >= 0 else {
+            throw ValidationError("--overlap must be positive, and --rounds must not be negative.")
+        }
+        guard setup != .local || faults.allSatisfy(\.appliesToLocalController) else {
+            throw ValidationError("One of these faults needs replicas. Choose another --setup.")
+        }
+    }
+
+    func run() throws {
+        try report.begin(isVerbose: verbose)
+        // The seed selects the journal, because an inherited setting would change the run. A small one has many
+        // checkpoints.
+        unsetenv("HOLDFAST_JOURNAL")
+        if seed.isMultiple(of: 2) { setenv("HOLDFAST_JOURNAL", "0:65536", 1) }
+        scheduler_start(seed)
+        Task { [self] in
+            do {
+                if conformance { try await checkConformance() } else { try await Scenario(Plan(self)).run() }
+                report.pass()
+            } catch {
+                report.fail("\(error)")
+            }
+        }
+        scheduler_run()
+    }
+}
