@@ -17,7 +17,10 @@ final class Cluster: @unchecked Sendable {
     /// How far wrong clocks may have moved the log's time so far, in milliseconds.
     ///
     /// It never shrinks, because the log's time never goes back.
-    var clockTolerance: Int64 = 10_000
+    var clockTolerance = Cluster.clockMargin
+    static let clockMargin: Int64 = 10_000
+    /// When the engine's last election ends; no reports are exchanged before that.
+    private(set) var electionEnd: Int64 = 0
     /// When it last happened that no majority of the replicas exchanged reports.
     var majorityAwayAt: Int64?
     private let plan: Plan
@@ -59,7 +62,15 @@ final class Cluster: @unchecked Sendable {
         return connected.count >= needed && connected.contains { $0 === member } && !member.host.getsNoEntries
     }
 
+    /// Allows for a new wrong clock if the log's time is far ahead already, because that lead is then its baseline.
+    func excuseFurtherLead() {
+        let time = members.compactMap { $0.controller?.replica?.stateMachine.time.milliseconds }.max() ?? 0
+        let lead = time - SystemTime().wallMilliseconds
+        if lead > Self.clockMargin { clockTolerance = max(clockTolerance, lead + Self.clockMargin) }
+    }
+
     func holdElection(milliseconds: Int64) {
+        electionEnd = now + milliseconds
         switch engine {
         case .none: break
         case .log(let service): service.holdElection(milliseconds: milliseconds)

@@ -84,7 +84,7 @@ final class Monitor: @unchecked Sendable {
     ///
     /// The manual states this limit.
     private func excuseClock(of member: Member) {
-        guard !cluster.hearsAnother(member) else {
+        guard !cluster.hearsAnother(member) || now < cluster.electionEnd else {
             aloneSince[member.number] = nil
             return
         }
@@ -95,7 +95,7 @@ final class Monitor: @unchecked Sendable {
         guard case .log(let service) = cluster.engine, member.host.isConnected(to: service.endpoint.host),
             now - since >= 5000
         else { return }
-        cluster.clockTolerance = max(cluster.clockTolerance, member.clock.uncorrectedLeap + 10_000)
+        cluster.clockTolerance = max(cluster.clockTolerance, member.clock.uncorrectedLeap + Cluster.clockMargin)
     }
 
     private func checkTime(of replica: Replica) {

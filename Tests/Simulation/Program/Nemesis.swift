@@ -128,6 +128,7 @@ final class Nemesis: @unchecked Sendable {
     }
 
     private func harmClock(_ clock: MachineClock, _ fault: Fault) -> Injection {
+        cluster.excuseFurtherLead()
         let error: Int64 = choose([20_000, 7_200_000, 31_536_000_000])
         switch fault {
         case .leapingClock: clock.leap(error)
