@@ -42,6 +42,15 @@ import Testing
         }
     }
 
+    @Test("small entries make a snapshot due by their number") func smallEntries() {
+        let retention = LogRetention(options: ReplicaOptions(name: "r"), members: [], hasTransport: true)
+        var growth = LogGrowth()
+        growth.add((1..<65_536).map { LogEntry(index: $0, command: [0]) })
+        #expect(!retention.isSnapshotDue(growth, liveBytes: 0))
+        growth.add([LogEntry(index: 65_536, command: [0])])
+        #expect(retention.isSnapshotDue(growth, liveBytes: 0))
+    }
+
     @Test("a follower forgets the entries that the leader trims, and would still trim as far") func follower() {
         var options = ReplicaOptions(name: "r")
         options.logRetainedEntries = 10

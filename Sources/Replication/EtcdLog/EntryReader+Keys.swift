@@ -6,7 +6,7 @@ internal import SwiftProtobuf
 
 extension EntryReader {
     /// The page size for listing keys, which is small because etcd reads the values even if it returns only the keys.
-    static let keysAtOnce: Int64 = 256
+    private static let keysAtOnce: UInt64 = 256
     /// The number of entries per request; 32 entries of the maximum size take 32 MiB, which fits in one response.
     private static let entriesAtOnce = 32
     /// How many requests of `entriesAtOnce` entries are combined into one batch while the entries are small.
@@ -37,7 +37,7 @@ extension EntryReader {
         var found: [Listed] = []
         var place = 0
         var end: UInt64?
-        try await log.cluster.pages(of: log.keys.entries, limit: Self.keysAtOnce, keysOnly: true) { page, header in
+        try await log.entryKeys(limit: Self.keysAtOnce) { page, header in
             // Skip entries that were written after the first page was read; the next watch delivers them.
             let limit = end ?? UInt64(max(header.revision, 0))
             end = limit

@@ -26,6 +26,12 @@ extension EtcdLog {
     public func entries(after index: UInt64) -> any AsyncSequence<LogDelivery, any Error> {
         EtcdEntries(log: self, index: index)
     }
+
+    /// Lists the keys of all entries, in pages of at most `limit` keys.
+    func entryKeys(limit: UInt64, _ body: ([WireKeyValue], WireResponseHeader) async throws -> Void) async throws {
+        let horizon = { [keys] (last: Key) in keys.entry(limit + 1, after: last) }
+        try await cluster.pages(of: keys.entries, limit: Int64(limit), keysOnly: true, horizon: horizon, body)
+    }
 }
 
 /// The sequence of a log's entries; each iterator reads from etcd in its own task, which ends with the iterator.

@@ -8,7 +8,7 @@ internal import SwiftProtobuf
 
 extension EtcdLog {
     /// The maximum number of keys per deletion, which is small because etcd reads each key to check its revision.
-    private static let keysAtOnce: Int64 = 128
+    private static let keysAtOnce: UInt64 = 128
     /// How long a member may take to defragment.
     static let defragmentTimeout = Duration.seconds(300)
 
@@ -53,7 +53,7 @@ extension EtcdLog {
 
     private func delete(through index: UInt64) async throws {
         let limit = Int64(clamping: index)
-        try await cluster.pages(of: keys.entries, limit: Self.keysAtOnce, keysOnly: true) { page, _ in
+        try await entryKeys(limit: Self.keysAtOnce) { page, _ in
             // Delete each range of adjacent old keys in one transaction. Such ranges are common, because the keys of
             // one client session are adjacent.
             for run in page.split(whereSeparator: { $0.modRevision > limit }) {

@@ -53,6 +53,15 @@ struct LogKeys: Sendable {
         key("log/\(id.session)/\(Self.digits(id.sequence, 16))/\(Self.digits(UInt64(id.part), 8))")
     }
 
+    /// A key that is `count` commands after the key of an entry, in the same session; nil for any other key.
+    func entry(_ count: UInt64, after entry: Key) -> Key? {
+        let parts = entry.bytes.dropFirst(entries.start.bytes.count).split(separator: UInt8(ascii: "/"))
+            .map { String(decoding: $0, as: UTF8.self) }
+        guard parts.count == 3, let sequence = UInt64(parts[1], radix: 16), sequence <= .max - count else { return nil }
+        let later = key("log/\(parts[0])/\(Self.digits(sequence + count, 16))/")
+        return entry.next.bytes.lexicographicallyPrecedes(later.bytes) ? later : nil
+    }
+
     func member(_ name: String) -> Key { key("member/\(name)") }
 
     private func key(_ name: String) -> Key { Key(bytes: Array("\(prefix)\(name)".utf8)) }

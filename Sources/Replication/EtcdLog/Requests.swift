@@ -35,25 +35,30 @@ extension Cluster {
     }
 
     /// Reads all keys of a range, one page at a time; each page is linearizable, but the pages are not one snapshot.
+    ///
+    /// etcd counts all keys of a request's range, whatever its limit, so the pages of a long range have a quadratic
+    /// cost. To avoid that, `horizon` returns a key that is about one page after the given one.
     func pages(
         of keys: KeyRange,
         limit: Int64,
         keysOnly: Bool,
+        horizon: (Key) -> Key? = { _ in nil },
         _ body: ([WireKeyValue], WireResponseHeader) async throws -> Void
     ) async throws {
-        var start = keys.start
+        var next = keys
         while true {
             let page = try await range(
                 .with {
-                    $0.key = Data(start.bytes)
-                    $0.rangeEnd = Data(keys.end.bytes)
+                    $0.key = Data(next.start.bytes)
+                    $0.rangeEnd = Data(next.end.bytes)
                     $0.limit = limit
                     $0.keysOnly = keysOnly
                 }
             )
             try await body(page.kvs, page.header)
-            guard page.more, let last = page.kvs.last else { return }
-            start = Key(bytes: Array(last.key)).next
+            guard page.more || next.end != keys.end else { return }
+            let last = page.kvs.last.map { Key(bytes: Array($0.key)) }
+            next = KeyRange(start: last?.next ?? next.end, end: last.flatMap(horizon) ?? keys.end)
         }
     }
 

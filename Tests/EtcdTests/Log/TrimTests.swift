@@ -1,5 +1,6 @@
 #if Etcd
-import EtcdLog
+@testable import EtcdLog
+import EtcdProtocol
 import TestSupport
 import HoldfastTesting
 import RaftApply
@@ -35,6 +36,26 @@ struct TrimTests {
         #expect(try await log.delivery(after: indices[298]) == .compacted(through: indices[299]))
         let next = try await log.propose([9], as: ProposalID(2, 1))
         #expect(try await log.all(after: indices[299]) == [LogEntry(index: next, command: [9])])
+        await log.close()
+    }
+
+    @Test("the pages of a listing have every entry once, whatever the gaps, the sessions and the parts")
+    func pages() async throws {
+        let cluster = try await EtcdCluster()
+        let log = try cluster.log()
+        var ids = (1...9).map { ProposalID(1, $0) } + [ProposalID(1, 50), ProposalID(1, .max), ProposalID(2, 0)]
+        ids += (0..<9).map { ProposalID(session: ProposalID(3, 1).session, sequence: 1, part: $0) }
+        ids += stride(from: 3, to: 30, by: 3).map { ProposalID(4, $0) }
+        var indices: [UInt64] = []
+        for id in ids { indices.append(try await log.propose([1], as: id)) }
+        for limit in 1...10 as ClosedRange<UInt64> {
+            var listed: [UInt64] = []
+            try await log.entryKeys(limit: limit) { page, _ in listed += page.map { UInt64($0.modRevision) } }
+            #expect(listed == indices)
+        }
+        // Without such a bound, etcd would walk the rest of the log for each page.
+        let horizon = try #require(log.keys.entry(3, after: log.keys.entry(ids[0])))
+        #expect(ids.count { log.keys.entry($0).bytes.lexicographicallyPrecedes(horizon.bytes) } == 3)
         await log.close()
     }
 

@@ -58,6 +58,9 @@ struct LogGrowth: Sendable {
     /// The total size in bytes of the untrimmed entries after `index`, including all of a span that contains it.
     func bytes(after index: UInt64) -> UInt64 { total.bytes - (last { $0.index <= index } ?? base).bytes }
 
+    /// The number of those entries.
+    func entries(after index: UInt64) -> UInt64 { total.entries - (last { $0.index <= index } ?? base).entries }
+
     mutating func trimmed(through index: UInt64) {
         assert(index >= trimmedThrough, "the log is trimmed through \(index), after \(trimmedThrough)")
         trimmedThrough = index

@@ -19,6 +19,10 @@ struct LogRetention: Sendable {
     private static let transferBytesMax: UInt64 = 256 << 20
     /// The size in bytes below which a snapshot is so cheap that it does not lengthen the interval between snapshots.
     private static let smallBytes: UInt64 = 1 << 20
+    /// A snapshot is also due after one entry for each `entryBytes` of the interval, and at least `entriesMin` of them.
+    ///
+    /// Once etcd has compacted its history, a returning replica lists every entry of the log, however small it is.
+    private static let (entryBytes, entriesMin): (UInt64, UInt64) = (1024, 1 << 16)
 
     var snapshotIndex: UInt64 { snapshot?.index ?? 0 }
 
@@ -42,6 +46,7 @@ struct LogRetention: Sendable {
         let size = min(published, liveBytes)
         let interval = max(options.snapshotEveryBytes, size > Self.smallBytes ? size : 0)
         if interval <= logBytesMax, growth.bytes(after: snapshotIndex) >= interval { return true }
+        if growth.entries(after: snapshotIndex) >= max(Self.entriesMin, interval / Self.entryBytes) { return true }
         return growth.bytes(after: redundantIndex) > logBytesMax
     }
 

@@ -68,7 +68,7 @@ extension Replica {
         }
         rounds.number += 1
         guard rounds.number % Self.roundsPerDiscard == 0 else { return }
-        var retention = retention(condition.withLock { $0.table.members.map(\.report) }, hasTransport: transport != nil)
+        var retention = retention(hasTransport: transport != nil)
         if let transport, let newest = try await log.newestSnapshot() {
             retention.snapshot = newest
             await transport.discardSnapshots(of: options.name, before: newest.index)

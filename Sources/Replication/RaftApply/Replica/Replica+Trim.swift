@@ -7,9 +7,12 @@ package import ReplayStore
 // The leader publishes snapshots and trims the log; ``LogRetention`` decides when.
 
 extension Replica {
-    func retention(_ reports: [MemberReport], hasTransport: Bool) -> LogRetention {
-        let live = condition.withLock { $0.table.live.map(\.member) }
-        let held = reports.filter { live.contains($0.member) }.compactMap(\.health?.heldIndex)
+    /// Uses the reports that were read last.
+    ///
+    /// If one is outdated, that only makes the leader keep more of the log.
+    func retention(hasTransport: Bool) -> LogRetention {
+        let table = condition.withLock { $0.table }
+        let (reports, held) = (table.members.map(\.report), table.live.compactMap(\.health?.heldIndex))
         return LogRetention(options: options, members: reports, hasTransport: hasTransport, heldIndices: held)
     }
 
@@ -20,7 +23,7 @@ extension Replica {
         _ session: ReplicaSession,
         _ attempts: inout SnapshotAttempts
     ) async throws(HoldfastError) {
-        var retention = retention(try await log.members(), hasTransport: transport != nil)
+        var retention = retention(hasTransport: transport != nil)
         if let transport {
             retention.snapshot = try await log.newestSnapshot()
             let live = try await stateMachine.store.pageBytes().live
