@@ -260,7 +260,7 @@ MUTANTS = [
     ),
     (
         "a replica applies a log that has another command where its last one was",
-        REPLICA + "Replica/Replica.swift",
+        REPLICA + "Replica/Replica+History.swift",
         "for try await delivery in log.entries(after: index - 1) {",
         "if ON { return }\n@",
         "ReplicaTests/wentBackAndOn|NodeTests/wentBack",

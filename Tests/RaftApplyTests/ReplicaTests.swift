@@ -216,6 +216,27 @@ import Testing
         await replicas.stopAll()
     }
 
+    @Test("a replica that finds a loss stops those that were down meanwhile")
+    func lossIsReported() async throws {
+        let replicas = try await Replicas(MemoryLog())
+        let controller = ReplicatedController(replicas.replicas[0])
+        try await controller.configure(Replicas.configuration)
+        #expect(try await replicas.haveOneState)
+        await replicas.stop("r2")
+        let kept = try await replicas.log.barrier()
+        try await controller.append((1...10).map { Replicas.write($0) }, to: "eu")
+        await replicas.stopAll()
+        replicas.log.goBack(to: kept)
+        for name in ["r1", "r2", "r1", "r2"] {
+            try await replicas.start(name)
+            let failure = await replicas.failure(of: name)
+            #expect(failure?.code == .logWentBack)
+            #expect(failure?.message.contains("still have them: 'r1' (") == (name == "r2"))
+            #expect(failure?.message.contains("'r2' (") == false)
+            await replicas.stop(name)
+        }
+    }
+
     @Test("an append of several megabytes stays complete") func parts() async throws {
         let replicas = try await Replicas(MemoryLog())
         let controller = ReplicatedController(replicas.replicas[0], compressionLevel: 0)

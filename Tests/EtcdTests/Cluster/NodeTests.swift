@@ -160,9 +160,12 @@ struct NodeTests {
         try lost.start()
         #expect(lost.ended() == .exited(1))
         #expect(lost.log.contains("logWentBack"))
-        // A replica that starts empty accepts etcd's state. The other one still detects that the log differs from its
-        // own.
+        // A replica that lacks the lost commands cannot know of them, but the report of the other one stops it.
         try other.wipe()
+        try other.start()
+        #expect(other.ended() == .exited(1))
+        #expect(other.log.contains("These replicas still have them: '\(lost.name)'"))
+        try await cluster.etcd.control(["del", "holdfast/member/\(lost.name)"])
         try other.start()
         try await cluster.waitUntilReady([1])
         #expect(try await queue(cluster, 1).next == 11)
@@ -170,6 +173,7 @@ struct NodeTests {
         try lost.start()
         #expect(lost.ended() == .exited(1))
         #expect(lost.log.contains("logConflict") || lost.log.contains("has none there"))
+        #expect(other.ended() == .exited(1))
     }
 
     @Test("a replica without its directory takes a snapshot from another one, even if the log keeps few entries")

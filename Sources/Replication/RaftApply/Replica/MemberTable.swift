@@ -17,6 +17,8 @@ package struct MemberHealth: Sendable, Hashable, Codable {
     package var snapshotFailure: String?
     /// The size of the untrimmed log, from which the member continues to count after a restart.
     var log: [LogGrowth.Span] = []
+    /// True if the member has stopped, because the log has lost commands that it has applied.
+    var hasLostCommands: Bool?
 
     /// How long the member's work takes: the age of its unfinished work, or the mean of its recent slow operations.
     var delayMs: Int64 { max(pendingMs ?? disk.pendingMs, disk.meanSlowMs) }
@@ -43,6 +45,8 @@ package struct MemberTable: Sendable {
         fileprivate var offset: Int64 { offsets.max() ?? 0 }
     }
 
+    /// A member counts as gone once it has been silent for this long.
+    package static let silentMillisecondsMax: Int64 = 10_000
     /// The number of reports from which a member's clock is estimated, and the number needed to call it wrong.
     private static let (samplesMax, samplesMin) = (8, 3)
 
@@ -93,9 +97,9 @@ package struct MemberTable: Sendable {
         wasComplete = isComplete
     }
 
-    /// The reports of the members that have not been silent for ten seconds, or for three rounds if those take longer.
+    /// The reports of the members that are not gone; if three rounds take longer than the limit, those are awaited.
     var live: [MemberReport] {
-        members.filter { $0.silentMilliseconds <= max(10_000, roundsMilliseconds) }.map(\.report)
+        members.filter { $0.silentMilliseconds <= max(Self.silentMillisecondsMax, roundsMilliseconds) }.map(\.report)
     }
 
     /// Whether the member's reports arrive on time.

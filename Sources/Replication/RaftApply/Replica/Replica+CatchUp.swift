@@ -29,6 +29,8 @@ struct ReplicaProgress: Sendable {
     var transfer = SnapshotTransfer()
     /// Whether an entry did not fit on the disk, and is being retried.
     var isWaitingForSpace = false
+    /// Whether the replica has stopped only because a report says that the log has lost commands.
+    var isStoppedByReport = false
 
     func isUpToDate(applied: UInt64) -> Bool { missingSnapshot == nil && applied >= end ?? .max }
 }

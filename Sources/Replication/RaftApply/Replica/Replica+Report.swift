@@ -23,7 +23,11 @@ extension Replica {
             version = rounds.ended.version(of: nil)
             let stored = rounds.last.withLock { $0 }
             do throws(HoldfastError) {
-                if case .log(let log, _) = source { try await measureEarlierEntries(log) }
+                if case .log(let log, _) = source {
+                    // The first call reads the reports, so this member never overwrites its own report of a loss.
+                    try await measureEarlierEntries(log)
+                    try await checkReports(condition.withLock { $0.table.members.map(\.report) }, log)
+                }
                 try await engine.report(report(stored))
                 let now = clock.steadyMilliseconds
                 condition.withLock { $0.reportedAt = now }
@@ -35,7 +39,7 @@ extension Replica {
         }
     }
 
-    private func report(_ stored: StoreStatus) -> MemberReport {
+    func report(_ stored: StoreStatus) -> MemberReport {
         let newest = stored.digests.max { $0.key < $1.key }
         var report = MemberReport(
             member: options.name,

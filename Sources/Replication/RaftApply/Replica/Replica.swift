@@ -21,6 +21,8 @@ public struct ReplicaOptions: Sendable {
     public var maintenanceMilliseconds: Int64 = 1000
     /// By how many bytes the log must grow before the leader publishes another snapshot; 64 MiB by default.
     ///
+    /// A snapshot is also due after one entry for each KiB of the interval, but not before 65,536 entries.
+    ///
     /// For a larger store, the interval is the size of the last snapshot. If that exceeds the sum of this option and
     /// ``logRetainedBytes``, the log is trimmed as soon as two members have its entries on disk, and a snapshot is
     /// published only when a member needs one.
@@ -213,7 +215,9 @@ public final class Replica: Sendable {
         proposals.end(with: failure)
         applied.end()
         _ = try? await stateMachine.sync()
-        if let failure { throw failure }
+        guard let failure else { return }
+        await reportLoss(after: failure)
+        throw failure
     }
 }
 
@@ -239,10 +243,11 @@ extension Replica {
             do throws(HoldfastError) {
                 try await checkIdentity(of: log)
                 if outage.end() { options.logger.notice("The log is reachable again") }
+                // This precedes any snapshot, which would replace the commands that the log has lost.
+                try await reading { try await self.checkLast(log) }
                 if let transport { try await catchUpBySnapshot(log, transport) }
                 var compacted: UInt64?
                 try await reading {
-                    try await self.checkLast(log)
                     compacted = try await withTaskExecutorPreference(self.options.executor) {
                         try await self.applyEntries(log)
                     }
@@ -261,62 +266,6 @@ extension Replica {
             }
         }
         return nil
-    }
-
-    /// Throws `logWentBack` if this is another log, or if the log ends before the last entry that this replica has
-    /// applied.
-    private func checkIdentity(of log: any ReplicatedLog) async throws(HoldfastError) {
-        // Read the applied index first, because more entries may be applied while the request is in flight.
-        let index = stateMachine.applied.index
-        let identity = try await log.identity()
-        guard identity.cluster == stateMachine.cluster else {
-            throw HoldfastError(
-                code: .logWentBack,
-                message:
-                    "The log has the identity \(identity.cluster.hex), but this replica belongs to the log "
-                    + "\(stateMachine.cluster.hex): the log was recreated. Nothing was applied. Point the replica "
-                    + "to its own log, or start it with a new directory."
-            )
-        }
-        guard identity.lastIndex >= index else {
-            throw HoldfastError(
-                code: .logWentBack,
-                message:
-                    "The log ends at index \(identity.lastIndex), but this replica has applied index \(index): the "
-                    + "engine was restored from an older state, and has lost commands that were acknowledged. "
-                    + "Nothing was changed. Keep this replica's directory: it has commands that the log has lost."
-            )
-        }
-        // Use the read index (`barrier`) as the target for catching up. The log's last index may belong to an internal
-        // entry of the engine, which this replica would never apply.
-        let present = try await log.barrier()
-        progress.withLock { $0.end = present }
-    }
-
-    /// Verifies that the log still has the same entry at this replica's applied index.
-    ///
-    /// A missing or different entry means that the log was restored from an older state and has grown since. The check
-    /// is skipped if the entry has been trimmed.
-    private func checkLast(_ log: any ReplicatedLog) async throws {
-        let index = stateMachine.applied.index
-        guard index > 0 else { return }
-        for try await delivery in log.entries(after: index - 1) {
-            guard case .entries(let entries) = delivery else { return }
-            guard let entry = entries.first(where: { $0.index >= index }) else { continue }
-            guard entry.index == index else {
-                throw HoldfastError(
-                    code: .logWentBack,
-                    message:
-                        "This replica has applied a command at index \(index), but the log has none there: the engine "
-                        + "was restored from an older state, and has accepted new writes since. Nothing was "
-                        + "changed. Keep this replica's directory: it has commands that the log has lost."
-                )
-            }
-            // Applying the last entry again changes nothing, but throws `logConflict` if its command differs from the
-            // one that was applied at this index.
-            _ = try await storeChanges.with { try await stateMachine.apply([entry]) }
-            return
-        }
     }
 
     /// Applies entries until the stream ends, or until the next entries turn out to have been trimmed.
