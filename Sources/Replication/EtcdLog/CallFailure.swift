@@ -40,10 +40,17 @@ struct CallFailure: Error {
     /// Advice for the operator, as a sentence; nil if the cause is not known.
     var remedy: String?
     /// What is wrong in general, as the sentence with which ``advice`` begins.
-    var summary = "etcd is not responding."
+    var summary = Self.silence
 }
 
 extension CallFailure {
+    static let silence = "etcd is not responding."
+
+    /// The reason for leaving a member that still responds.
+    static var slow: Self {
+        Self(effect: .unknown, reason: .other, isRetryable: true, message: "Another member responds much faster.")
+    }
+
     /// The failure of a request that was not sent because the `EtcdLog` had been closed.
     static var closed: Self {
         Self(effect: .unsent, reason: .closed, isRetryable: false, message: "The log has been closed.")

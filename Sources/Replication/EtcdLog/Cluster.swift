@@ -8,7 +8,7 @@ internal import SwiftProtobuf
 
 /// A client for an etcd cluster, with retries and failover between its members.
 ///
-/// All requests go to one member until a request to it fails, and then move to the next one.
+/// All requests go to one member until a request to it fails, or another member proves to be much faster.
 final class Cluster: Sendable {
     private struct State {
         var members: Members
@@ -37,8 +37,8 @@ final class Cluster: Sendable {
             Connection(endpoint, tls: tls, on: loop)
         }
         var configured: [Connection] = []
-        for text in configuration.endpoints {
-            configured.append(connect(try Endpoint(text, isEncrypted: configuration.tls != nil)))
+        for (number, text) in zip(1..., configuration.endpoints) {
+            configured.append(connect(try Endpoint(text, number: number, isEncrypted: configuration.tls != nil)))
         }
         self.configuration = configuration
         self.connect = connect
@@ -72,6 +72,12 @@ final class Cluster: Sendable {
         let next = state.withLock { $0.members.moveOn(from: connection, isUnreachable: reason.reason == .unreachable) }
         guard let next else { return }
         logging.memberChanged(from: connection.endpoint, to: next.endpoint, reason.message)
+    }
+
+    /// Switches to a faster member, if `connection` is the one in use.
+    func move(from connection: Connection, to faster: Connection) {
+        guard state.withLock({ $0.members.move(from: connection, to: faster) }) else { return }
+        logging.memberChanged(from: connection.endpoint, to: faster.endpoint, CallFailure.slow.message)
     }
 
     /// Tries a request on each member in turn until it succeeds, fails permanently or times out.

@@ -17,13 +17,21 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
     var description: String { kind == .ipv6 ? "[\(host)]:\(port)" : "\(host):\(port)" }
 
     /// Parses `host:port`, with or without `http://` or `https://` before it.
-    init(_ text: String, isEncrypted: Bool) throws(HoldfastError) {
+    ///
+    /// An error names the endpoint by its `number`, because the text can contain a password.
+    init(_ text: String, number: Int = 1, isEncrypted: Bool) throws(HoldfastError) {
+        guard !text.contains("@") else {
+            throw .invalid(
+                field: "endpoints",
+                "Endpoint \(number) has a user or a password. Give those as credentials (--user and ETCD_PASSWORD)."
+            )
+        }
         var rest = text[...]
         for scheme in ["http://", "https://"] where rest.hasPrefix(scheme) {
             guard (scheme == "https://") == isEncrypted else {
                 throw .invalid(
                     field: "endpoints",
-                    "Endpoint '\(text)' is \(isEncrypted ? "not " : "")encrypted, but the configuration has "
+                    "Endpoint \(number) is \(isEncrypted ? "not " : "")encrypted, but the configuration has "
                         + "\(isEncrypted ? "" : "no ")TLS. Use https:// with TLS, and http:// without it."
                 )
             }
@@ -31,7 +39,7 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
         }
         while rest.last == "/" { rest = rest.dropLast() }
         guard let colon = rest.lastIndex(of: ":"), let port = UInt16(rest[rest.index(after: colon)...]), port > 0 else {
-            throw .invalid(field: "endpoints", "Endpoint '\(text)' has no port. Write it as HOST:PORT.")
+            throw .invalid(field: "endpoints", "Endpoint \(number) has no port. Write it as HOST:PORT.")
         }
         var host = rest[..<colon]
         if host.first == "[", host.last == "]" {
@@ -42,7 +50,7 @@ struct Endpoint: Sendable, Hashable, CustomStringConvertible {
         }
         let isPlain = kind == .ipv6 || host.utf8.allSatisfy(Self.isOfName)
         guard !host.isEmpty, host.utf8.count <= 255, isPlain else {
-            throw .invalid(field: "endpoints", "Endpoint '\(text)' has no valid host. Write it as HOST:PORT.")
+            throw .invalid(field: "endpoints", "Endpoint \(number) has no valid host. Write it as HOST:PORT.")
         }
         self.host = String(host)
         self.port = Int(port)

@@ -219,12 +219,13 @@ struct EntryReader: Sendable {
         }
     }
 
-    /// Monitors an idle watch, and returns if its member is unresponsive or has failed to send committed entries.
+    /// Monitors a watch, and returns if its member is slow or unresponsive, or has failed to send committed entries.
     private func monitor(_ connection: Connection) async throws -> CallFailure {
         var messages = -1
         var isBehind = false
         while true {
             try await Task.sleep(for: Self.silence)
+            if connection !== log.cluster.current, log.substitute(for: connection) != nil { return .slow }
             let now = progress.withLock { $0.messages }
             defer { messages = now }
             guard now == messages, !handoff.isFull else {

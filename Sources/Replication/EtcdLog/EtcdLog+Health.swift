@@ -11,7 +11,7 @@ package struct Outage: Sendable {
 
     package var milliseconds: Int64 { Int64((.now - began) / .milliseconds(1)) }
     /// The cause and its remedy, as sentences.
-    package var advice: String { failure?.advice ?? "etcd is not responding." }
+    package var advice: String { failure?.advice ?? CallFailure.silence }
     /// The cause alone, as a sentence without its full stop; nil until an attempt has failed.
     package var cause: String? { failure?.message }
 
@@ -30,13 +30,13 @@ extension EtcdLog {
     /// The current outage, which began with the first request after the last successful one; nil if there is none.
     package var outage: Outage? { cluster.outage }
 
-    /// The configured members as `HOST:PORT`, each with its outage if it fails although the cluster works.
+    /// The configured members as `HOST:PORT`, each with its outage if only that member is failing.
     package var memberHealth: [(endpoint: String, outage: Outage?)] {
         let failing = failing.withLock { $0 }
         return cluster.configured.map { ("\($0.endpoint)", failing[$0.endpoint]) }
     }
 
-    /// Probes each configured member regularly, until the task is cancelled.
+    /// Probes each configured member regularly, and leaves a slow one, until the task is cancelled.
     ///
     /// Requests go to one member at a time, so the loss of another one would go unnoticed until it is needed.
     package func monitorMembers() async {
@@ -54,10 +54,11 @@ extension EtcdLog {
         let timeout = cluster.configuration.attemptTimeout
         let request = WireRangeRequest.with { ($0.key, $0.keysOnly) = (Data(keys.head.bytes), true) }
         var outage: Outage? = failing.withLock { $0[connection.endpoint] } ?? Outage()
+        var latency: Duration?
         do {
             // Do not authenticate here: all requests would wait for a token from a member that may be down.
             let call = Call(timeout: timeout, token: await cluster.tokens?.known, needsLeader: true)
-            _ = try await connection.call(.range, request, call)
+            latency = try await ContinuousClock().measure { _ = try await connection.call(.range, request, call) }
             outage = nil
         } catch {
             let failure = error as? CallFailure ?? CallFailure(error, wasSent: true, to: connection.endpoint)
@@ -67,6 +68,14 @@ extension EtcdLog {
             if !failure.isRetryable || failure.reason == .badToken || isClusterDown { outage = nil }
         }
         failing.withLock { $0[connection.endpoint] = outage }
+        latencies.withLock { $0.add(latency, of: connection.endpoint) }
+        if let faster = substitute(for: connection) { cluster.move(from: connection, to: faster) }
+    }
+
+    /// A member that responds much faster than that of `connection`; nil if there is none.
+    func substitute(for connection: Connection) -> Connection? {
+        let endpoint = latencies.withLock { $0.substitute(for: connection.endpoint) }
+        return cluster.configured.first { $0.endpoint == endpoint }
     }
 }
 #endif

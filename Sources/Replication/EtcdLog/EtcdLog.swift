@@ -26,6 +26,7 @@ public final class EtcdLog: ReplicatedLog {
     let compactionTime = Lock<Int64?>(nil)
     /// The configured members that do not serve this process, as ``monitorMembers()`` finds them.
     let failing = Lock<[Endpoint: Outage]>([:])
+    let latencies = Lock(MemberLatencies())
 
     /// Creates a log; it connects at the first call.
     ///

@@ -56,6 +56,13 @@ struct Members: Sendable {
         return current
     }
 
+    /// Switches to `next` if `connection` is in use, and returns whether it was.
+    mutating func move(from connection: Connection, to next: Connection) -> Bool {
+        guard connection === current else { return false }
+        current = next
+        return true
+    }
+
     /// Whether the member list is due for a refresh; returns true to only one caller per interval.
     mutating func claimRefresh() -> Bool {
         guard ContinuousClock.now >= nextRefresh else { return false }

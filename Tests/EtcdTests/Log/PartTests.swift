@@ -45,6 +45,23 @@ struct PartTests {
         #expect(failure(CancellationError(), wasSent: false).effect == .unsent)
     }
 
+    @Test("a member is left if it is steadily slower than another, but not for one slow probe")
+    func latencies() throws {
+        let other = try Endpoint("127.0.0.1:2380", isEncrypted: false)
+        var latencies = MemberLatencies()
+        func substitute(after milliseconds: [Int], other latency: Int? = 2) -> Endpoint? {
+            for own in milliseconds {
+                latencies.add(.milliseconds(own), of: endpoint)
+                latencies.add(latency.map(Duration.milliseconds), of: other)
+            }
+            return latencies.substitute(for: endpoint)
+        }
+        #expect(substitute(after: [20, 20, 3000, 20, 20]) == nil)
+        #expect(substitute(after: [300, 2, 300]) == other)
+        #expect(substitute(after: [300], other: nil) == nil)
+        #expect(substitute(after: [300, 300, 300, 300, 300], other: 200) == nil)
+    }
+
     @Test("a refusal that concerns one member is retried, and one that every member would give is not")
     func refusals() {
         func isRetryable(_ code: RPCError.Code, _ reason: String) -> Bool {
