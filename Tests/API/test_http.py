@@ -13,7 +13,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import DEPLOYMENT, SEED, THOROUGH, Node, ProgramTest, Sickness, until, writes
+from harness import DEPLOYMENT, SEED, THOROUGH, Node, ProgramTest, Sickness, free_port, probe, tool, until, writes
 from raw_http import APPEND, RawConnection, request
 
 WRITE = b'{"key":"k","value":"v"}\n'
@@ -312,6 +312,52 @@ class HTTPTest(ProgramTest):
         self.assertEqual(self.connect().ask(APPEND, WRITE * 40_000).status, 200)
         self.assertEqual(node.queue("eu")["accepted"], 43_000)
 
+    def test_braces_in_values_and_small_drains_use_no_memory_of_others(self) -> None:
+        sickness = Sickness(self.directory, "local")
+        node = self.start("--http-bodies", 8_000_000, wrapper=tuple(sickness.wrapper))
+        node.post("/append?region=ap", writes(range(1, 21)))
+        document = json.dumps({"key": "k", "value": "{}" * 20_000}).encode()
+        sickness.set(sync_milliseconds=100)
+        clients = [self.connect() for _ in range(30)]
+        for number, client in enumerate(clients):
+            client.send(request(APPEND, document) if number < 10 else request("POST /drain?region=ap&max=1"))
+        self.assertEqual([client.reply().status for client in clients], [200] * 30)
+        self.assertEqual((node.queue("eu")["entries"], node.queue("ap")["entries"]), (10, 0))
+
+    def test_a_waiting_drain_removes_nothing_once_its_client_has_hung_up(self) -> None:
+        sickness = Sickness(self.directory, "local")
+        node = self.start("--http-bodies", 4_000_000, wrapper=tuple(sickness.wrapper))
+        node.post("/append?region=eu", writes(range(1, 21)))
+        sickness.set(sync_milliseconds=-1)
+        clients = [self.connect() for _ in range(10)]
+        for client in clients:
+            client.send(request("POST /drain?region=eu&max=1"))
+            client.socket.shutdown(socket.SHUT_WR)
+        until(lambda: node.metrics()["holdfast_disk_pending_seconds"] > 0.5)
+        sickness.set()
+        self.assertEqual(sorted(client.reply().status for client in clients), [200] + [503] * 9)
+        self.assertEqual(node.queue("eu")["entries"], 19)
+
+    def test_a_search_finds_scattered_keys_and_ends_when_its_client_hangs_up(self) -> None:
+        node = self.start()
+        for first in range(1, 200, 40):
+            node.post(
+                "/append?region=eu",
+                writes([first], key="rare") + writes(range(first + 1, first + 40), value="x" * 40_000),
+            )
+        for route in "/batches", "/dlq":
+            for query, positions in ("", [1, 41, 81, 121, 161]), ("&from=2&max=2", [41, 81]):
+                found = node.get(f"{route}?region=eu&key=rare{query}").lines
+                self.assertEqual([row["position"] for row in found], positions)
+            # Among many searches, the hangup arrives before the last ones have had their turn.
+            clients = [self.connect() for _ in range(40)]
+            for client in clients:
+                client.send(request(f"GET {route}?region=eu&key=rare"))
+                client.socket.shutdown(socket.SHUT_WR)
+            self.assertIn(503, [client.reply().status for client in clients])
+            if route == "/batches":
+                tool("park", node.url, "--region", "eu", "--all", "--yes").check_returncode()
+
     def test_an_append_is_refused_at_the_write_that_passes_a_limit(self) -> None:
         self.start()
         large = writes(range(1, 6), value="v" * (13 << 20)).encode()
@@ -338,6 +384,17 @@ class HTTPTest(ProgramTest):
         for connection in connections:
             with contextlib.closing(connection):
                 self.assertEqual(connection.ask(APPEND, WRITE).status, 200)
+
+    def test_the_probe_port_may_use_reserved_descriptors(self) -> None:
+        port = free_port()
+        node = self.start("--probe-listen", f"127.0.0.1:{port}", wrapper=("prlimit", "--nofile=160"))
+        for _ in range(3):
+            self.enterContext(socket.create_connection(("127.0.0.1", port)))
+        connections = [self.connect() for _ in range(160)]
+        until(lambda: "connections are delayed" in node.log)
+        self.assertEqual([probe(port, "/live") for _ in range(3)], [200] * 3)
+        for connection in connections:
+            connection.close()
 
     def test_lists_and_removals_are_limited(self) -> None:
         node = self.start()

@@ -3,7 +3,7 @@ private import Platform
 
 /// Tells the requests of a connection that the client has closed it, or at least its own side.
 ///
-/// TCP does not distinguish the two, so only waits are cut short. A request still runs to its end, and gets a response.
+/// TCP does not distinguish the two, so only waits and searches are cut short, and every request gets a response.
 package final class Hangup: Sendable {
     private let hasHappened = Lock(false)
     private let changes = QueueSignal()
@@ -15,11 +15,13 @@ package final class Hangup: Sendable {
         changes.wakeAll()
     }
 
+    var isSignalled: Bool { hasHappened.withLock { $0 } }
+
     /// Runs `body`, and cancels it when the client hangs up.
     func interrupting<Value: Sendable>(_ body: @escaping @Sendable () async throws -> Value) async throws -> Value {
         try await cancelling(body) { [self] in
             let version = changes.version(of: nil)
-            if !hasHappened.withLock({ $0 }) { await changes.wait(for: nil, after: version) }
+            if !isSignalled { await changes.wait(for: nil, after: version) }
         }
     }
 }

@@ -1,32 +1,44 @@
 #if Server
-import Holdfast
 import Platform
 import ServerAPI
-import TextFormats
 import Zstd
 
 /// Tracks the total size of the bodies of requests and responses in memory, and enforces its limit.
 ///
 /// Responses get at most half of the limit, so that clients that do not read cannot keep others from appending.
 final class BodyMemory: Sendable {
+    /// A response, and the bytes that are reserved for it.
+    typealias Held = (response: APIResponse, bytes: Int)
+
     private struct Usage {
         var requests = 0
         /// What the writes of executing requests need in addition to their bytes.
         var writes = 0
         var responses = 0
+        /// The number of drains that are running or waiting.
+        var drains = 0
     }
 
     /// Smaller responses, and the writes of smaller requests, are not counted; the limit on connections bounds them.
     private static let (smallResponseBytesMax, smallRequestBytesMax) = (64 << 10, 4 << 10)
     /// The memory that a decoded write needs until it is committed, apart from its key and its value.
     private static let bytesPerWrite = 256
+    /// The usual size of the response to a drain that reaches its limit.
+    private static let drainBytes = 1 << 20
 
     private let limits: APILimits
     private let used = Lock(Usage())
     /// Held while a body is decompressed, because its memory can be counted only afterwards.
     private let decompression = Lock(())
+    /// The number of drains for which a quarter of the limit has room.
+    private let runningDrainsMax: Int
+    private let drains: AsyncSemaphore
 
-    init(_ limits: APILimits) { self.limits = limits }
+    init(_ limits: APILimits) {
+        self.limits = limits
+        runningDrainsMax = max(1, limits.bodyBytes / 4 / Self.drainBytes)
+        drains = AsyncSemaphore(runningDrainsMax)
+    }
 
     private func room(beside used: Usage) -> Int {
         max(0, limits.bodyBytes - used.requests - used.writes - min(used.responses, limits.bodyBytes / 2))
@@ -47,8 +59,25 @@ final class BodyMemory: Sendable {
     /// Releases the memory that was reserved for a body.
     func free(_ count: Int) { used.withLock { $0.requests -= count } }
 
-    /// Runs `handler` if there is room for what the body needs once it is decompressed and decoded.
-    func execute(_ request: APIRequest, isCompressed: Bool, with handler: APIServer.Handler) async -> APIResponse {
+    /// Runs `handler` within the limit, and reserves the memory of its response.
+    func execute(_ request: APIRequest, isCompressed: Bool, with handler: APIServer.Handler) async -> Held {
+        guard request.removesWhatItReturns else { return hold(await run(request, isCompressed, handler), to: request) }
+        let mustWait = used.withLock { used in
+            used.drains += 1
+            return used.drains > runningDrainsMax
+        }
+        defer { used.withLock { $0.drains -= 1 } }
+        guard (try? await drains.take()) != nil else { return (BadRequest.cancelled.response, 0) }
+        defer { drains.give() }
+        // The client may have given up meanwhile, and its entries would then be lost.
+        guard !mustWait || !request.hasClientHungUp else { return (BadRequest.cancelled.response, 0) }
+        // The response cannot be refused once the entries have been removed, so its room is reserved beforehand.
+        guard reserve(responseBytes: Self.drainBytes) else { return (limits.manyResponses.response, 0) }
+        defer { release(responseBytes: Self.drainBytes) }
+        return hold(await run(request, isCompressed, handler), to: request)
+    }
+
+    private func run(_ request: APIRequest, _ isCompressed: Bool, _ handler: APIServer.Handler) async -> APIResponse {
         guard isCompressed || request.body.count > Self.smallRequestBytesMax else { return await handler(request) }
         var request = request
         if isCompressed {
@@ -56,15 +85,19 @@ final class BodyMemory: Sendable {
             do throws(BadRequest) { request.body = try plain.get() } catch { return error.response }
         }
         defer { if isCompressed { free(request.body.count) } }
-        let bytes = min(InputWrites.countAtMost(in: request.body), StoreLimits.callEntriesMax) * Self.bytesPerWrite
-        let hasRoom = used.withLock { used in
-            // One request always runs, so that every body within the limit can be accepted.
-            guard bytes <= room(beside: used) || used.writes == 0 else { return false }
-            used.writes += bytes
-            return true
+        let own = Lock(0)
+        defer { used.withLock { used in used.writes -= own.withLock { $0 } } }
+        request.reserveWrites = { [self] (count) throws(BadRequest) in
+            let hasRoom = used.withLock { used in
+                let (before, bytes) = (own.withLock { $0 }, count * Self.bytesPerWrite)
+                // One request always runs, so that every body within the limit can be accepted.
+                guard bytes - before <= room(beside: used) || used.writes == before else { return false }
+                used.writes += bytes - before
+                own.withLock { $0 = bytes }
+                return true
+            }
+            guard hasRoom else { throw limits.manyBodies }
         }
-        guard hasRoom else { return limits.manyBodies.response }
-        defer { used.withLock { $0.writes -= bytes } }
         return await handler(request)
     }
 
@@ -86,7 +119,7 @@ final class BodyMemory: Sendable {
     // MARK: Responses
 
     /// Reserves memory for a response, and returns it with that size; if there is no room, returns a refusal instead.
-    func hold(_ response: APIResponse, to request: APIRequest) -> (response: APIResponse, bytes: Int) {
+    private func hold(_ response: APIResponse, to request: APIRequest) -> Held {
         guard case .bytes(let body) = response.body, body.count > Self.smallResponseBytesMax else {
             return (response, 0)
         }
@@ -95,7 +128,7 @@ final class BodyMemory: Sendable {
     }
 
     /// Reserves memory for a response if there is room; there always is for one, so that any value can be read.
-    func reserve(responseBytes count: Int, isForced: Bool = false) -> Bool {
+    private func reserve(responseBytes count: Int, isForced: Bool = false) -> Bool {
         used.withLock { used in
             let fits = count <= min(limits.bodyBytes / 2 - used.responses, room(beside: used))
             guard fits || isForced || used.responses == 0 else { return false }

@@ -93,7 +93,8 @@ final class Listener: ChannelDuplexHandler, @unchecked Sendable {
     private func hasRoom() -> Bool {
         guard connections.count - Self.refusedMax < server.limits.connections else { return false }
         // One connection may use the reserve, so that the node stays reachable.
-        if connections.isEmpty || FileDescriptors.hasSpare(reserving: Self.descriptorsReserved) { return true }
+        let reserved = server.sharesReserve ? Self.descriptorsReserved / 2 : Self.descriptorsReserved
+        if connections.isEmpty || FileDescriptors.hasSpare(reserving: reserved) { return true }
         if messages.admit() != nil {
             server.logger.warning(
                 "New HTTP connections are delayed because too many files are open; raise 'ulimit -Hn'",

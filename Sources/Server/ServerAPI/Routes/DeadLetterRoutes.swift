@@ -23,7 +23,7 @@ extension Route {
         ) { api, request in
             let (letters, query) = (try DeadLetterRequest(api, request), request.query)
             let store = try await api.backend.store(try query.consistency())
-            return try await api.bulkReads.with { try .list(await letters.list(from: store), for: query) }
+            return try await letters.list(from: store)
         },
         .post(
             "/dlq/retry",
@@ -76,18 +76,25 @@ private struct DeadLetterRequest {
         isNamed = isAll || selection != .all
     }
 
-    func list(from store: ReplayStore) async throws -> [JSON] {
-        let (most, form, start) = (try query.number("max") ?? 256, try query.valueForm(), try query.number("from") ?? 0)
-        var (lines, bytes): ([JSON], Int) = ([], 0)
-        try await store.eachDeadLetter(region, from: start) { letter in
-            guard UInt64(lines.count) < most, bytes < APIResponse.listBytes else { return false }
-            guard selection.matches(letter.position, letter.write) else { return true }
-            bytes += form.carriesBytes ? letter.write.rawBytes : letter.write.key.count
-            lines.append(letter.json(form))
-            return true
+    func list(from store: ReplayStore) async throws -> APIResponse {
+        let (most, form) = (Int(clamping: try query.number("max") ?? 256), try query.valueForm())
+        let mustFind = try query.number("from") ?? 0 == 0 && most > 0
+        let isSearch = if case .all = selection { false } else { true }
+        return try await api.list(for: request, rowsMax: most, isSearch: isSearch) { position, listing in
+            var (bytes, next): (Int, UInt64?) = (0, nil)
+            try await store.eachDeadLetter(region, from: position) { letter in
+                guard !listing.isFull else { return false }
+                if selection.matches(letter.position, letter.write) {
+                    let size = form.carriesBytes ? letter.write.rawBytes : letter.write.key.count
+                    listing.add(letter.json(form), bytes: size)
+                }
+                bytes += letter.write.rawBytes + 256
+                if bytes >= StoreView.readBytesMax { next = letter.position + 1 }
+                return next == nil
+            }
+            if next == nil, listing.rows.isEmpty, mustFind { try checkFound([]) }
+            return next
         }
-        if lines.isEmpty, start == 0, most > 0 { try checkFound([]) }
-        return lines
     }
 
     func retry() async throws -> JSON {

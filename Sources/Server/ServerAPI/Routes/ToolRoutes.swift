@@ -31,7 +31,8 @@ extension Route {
                 "tables": [:], "parts": .list(["range": range, "rows": .list(.list(.text)), "last": .flag]),
                 "lastTransaction?": .count, "freeBytes?": .count, "fileBytes": .count, "openedBy?": .text,
                 "unchanged": .list(.count),
-            ])
+            ]),
+            effect: .none
         ) { api, request in
             let wanted = try RowExcerpt.Request(JSONFields(json: try JSON(parsing: request.body)) ?? [:])
             let store = try await api.backend.store()
@@ -88,8 +89,10 @@ extension NodeAPI {
     fileprivate func execute<Value: Sendable>(_ request: APIRequest, _ body: @escaping @Sendable () async -> Value)
         async throws -> Value
     {
+        // Each write of a message is one line.
+        try request.reserveWrites?(min(request.body.count { $0 == UInt8(ascii: "\n") }, StoreLimits.callEntriesMax))
         // Only "lead" is a long poll. Any other request must run to its end, even during a shutdown.
-        request.messageKind == "lead" ? try await longPoll(request, body) : await body()
+        return request.messageKind == "lead" ? try await longPoll(request, body) : await body()
     }
 
     private func sessionResponse(to request: APIRequest) async -> ControlMessage {

@@ -125,9 +125,6 @@ package struct InputWrites {
         (self.incarnation, self.ignoresIdentities) = (incarnation, ignoresIdentities)
     }
 
-    /// An upper bound for the number of writes in an input, which is much cheaper to find than the number itself.
-    package static func countAtMost(in input: [UInt8]) -> Int { input.count { $0 == UInt8(ascii: "{") } }
-
     /// Decodes the next object.
     package mutating func decode(_ object: InputObject) throws(MalformedLine) -> InputWrite {
         let fields = try WriteFields(object, before: origin)
