@@ -23,9 +23,18 @@ class CertificateTest(ProgramTest):
             f"-days {days} -keyout {name}.key -out {name}.pem {more}"
         )
 
-    def serve(self, authority: str, certificate: str, key: str, *more: str, wrapper: list[str] | None = None) -> None:
+    def serve(
+        self,
+        authority: str,
+        certificate: str,
+        key: str,
+        *more: str,
+        wrapper: list[str] | None = None,
+        names_authority: bool = True,
+    ) -> None:
         self.port, self.authority = free_port(), self.directory / authority
-        words = f"data-{self.port} --listen 127.0.0.1:{self.port} --deployment us,eu --http-authority {authority}"
+        words = f"data-{self.port} --listen 127.0.0.1:{self.port} --deployment us,eu"
+        words += f" --http-authority {authority}" if names_authority else ""
         words += f" --http-certificate {certificate} --http-key {key}"
         command = [*(wrapper or []), PROGRAMS / "holdfast-node", *words.split(), *more]
         node = self.enterContext(subprocess.Popen(command, cwd=self.directory, stderr=subprocess.DEVNULL))
@@ -70,6 +79,18 @@ class CertificateTest(ProgramTest):
         self.serve("ca.pem", "node.pem", "node.key", *region)
         self.assertEqual(self.days_left(), {"ca.pem": 2, "bundle.pem": 3, "node.pem": 365})
         self.assertEqual(self.kinds(), ["certificate"] * 2)
+
+    def test_a_node_without_an_authority_keeps_its_certificate_if_the_new_one_has_wrong_dates(self) -> None:
+        self.issue("ca", 400)
+        self.issue("node", 30, LEAF)
+        self.serve("ca.pem", "node.pem", "node.key", names_authority=False)
+        clock = Sickness(self.directory, "issuer")
+        for days, fault in (-10, "has expired"), (10, "is not valid yet"):
+            clock.set(clock_offset_seconds=days * 86_400)
+            self.issue("next", 5, LEAF, " ".join(clock.wrapper))
+            self.shell("mv next.key node.key; mv next.pem node.pem")
+            until(lambda fault=fault: fault in self.get("/status").get("credentialsProblem", ""))
+            self.assertEqual(self.days_left(), {"node.pem": 30})
 
     def test_a_certificate_that_is_not_valid_yet_is_used_once_it_is(self) -> None:
         clock = Sickness(self.directory, "node")

@@ -140,21 +140,56 @@ class ConfigurationTest(FileTest):
     def test_a_failed_delivery_shows_the_variable_and_not_its_value(self) -> None:
         receiver, pem = self.receiver(), make_certificate(self.directory / "secret.pem")
         receiver.status = 400
-        text = '[regions.eu]\nurl = "${EU}"\ncertificate = "${PEM}"\n[regions.ap]\nurl = "http://u:secret@${AP}/x"\n'
+        text = '[regions.eu]\nurl = "${EU}"\ncertificate = "${PEM}"\n[regions.ap]\nurl = "${HOW}://u:secret@${AP}/x"\n'
         closed = f"127.0.0.7:{free_port()}"
-        variables = ["env", f"EU={receiver.url}/secret?secret", f"AP={closed}", f"PEM={pem}"]
+        variables = ["env", f"EU={receiver.url}/secret?secret", f"AP={closed}", f"PEM={pem}", "HOW=http"]
         node = self.local("--config", self.file(text), "--deployment", "us,eu,ap", wrapper=variables)
         node.post("/replay?region=eu", {"attemptsMax": 1, "exhausted": "park"})
         node.post("/append?region=eu&region=ap", writes([1]))
         until(lambda: node.queue("eu")["dead"] == 1 and "Delivery to ap" in node.problems())
         shown = node.log + "".join(node.get(path).text for path in ("/overview", "/metrics", "/dlq?region=eu"))
-        for text in ("${EU} answered 400", "http://${AP}/x did not respond", 'path="${PEM}"'):
+        for text in ("${EU} answered 400", "${HOW}://${AP}/x did not respond", 'path="${PEM}"'):
             self.assertIn(text, shown)
         self.assertEqual(re.findall(f"secret|127.0.0.7|:{receiver.server_port}", shown), [])
 
+    def test_a_short_variable_leaves_other_text_alone(self) -> None:
+        receiver = self.receiver()
+        receiver.status = 400
+        path = self.file(f'[regions.eu]\nurl = "{receiver.url}"\nheaders.Shard = "${{SHARD}}"\n')
+        node = self.local("--config", path, "--deployment", "us,eu", wrapper=["env", "SHARD=1"])
+        node.post("/append?region=eu", writes([1]))
+        until(lambda: f"{receiver.url} answered 400" in node.problems())
+
+    def test_a_secret_in_place_of_a_path_or_in_an_address_is_not_shown(self) -> None:
+        pem, address = make_certificate(self.directory / "node.pem"), f"127.0.0.1:{free_port()}"
+        run, secret = [self.directory / "store", "--listen", address], "-----BEGIN KEY-----\nsecret\n"
+        replica, region = [*run, "--name=r1", f"--etcd={address}"], [*run, f"--region=eu=http://{address}/"]
+        for setting, words in [
+            ("--http-key", [*run, f"--http-certificate={pem}", f"--http-key={secret}"]),
+            ("--http-key", [*run, f"--http-certificate={pem}", "--http-key", secret]),
+            ("--http-tokens", [*run, "--http-tokens", "operate secret"]),
+            ("of the configuration", [*run, "--config", 'url = "secret"']),
+            ("--region-headers", [*region, "--region-headers", "eu=Authorization: secret"]),
+            ("--region-key", [*region, f"--region-certificate=eu={pem}", f"--region-key=eu={secret}"]),
+            ("key for etcd", [*replica, f"--certificate={pem}", f"--key={secret}"]),
+            ("Endpoint 1", [*run, "--name=r1", "--etcd", f"root:secret,secret@{address}"]),
+            ("--advertise", [*run, "--advertise", "ftp://root:secret@r1"]),
+            (address, ["status", "--node", f"http://root:secret@{address}"]),
+            ("'key'", ["check-config", self.file(f'{GOOD}certificate = "{pem}"\nkey = """{secret}"""')]),
+        ]:
+            outcome = node_command(*words)
+            self.assertEqual((setting in outcome.stderr, "secret" in outcome.stderr), (True, False), outcome.stderr)
+        variables = {"HOLDFAST_CERTIFICATE": str(pem), "HOLDFAST_KEY": secret}
+        for outcome in (
+            tool("queues", f"https://{address}", **variables),
+            node_command("status", "--node", address, **variables),
+        ):
+            self.assertEqual(("HOLDFAST_KEY" in outcome.stderr, "secret" in outcome.stderr), (True, False), outcome)
+
     def test_the_units_reload_fails_unless_the_node_will_use_the_file(self) -> None:
         path = self.file(GOOD + 'headers.A = "${OLD}"\n')
-        node = self.local("--config", path, "--deployment", "us,eu", wrapper=["env", "OLD=1"])
+        (tokens := self.directory / "tokens").write_text(f"operate {'x' * 16}\n")
+        node = self.local("--config", path, "--deployment=us,eu", "--http-tokens", tokens, wrapper=["env", "OLD=1"])
         (line,) = re.findall(r"ExecReload=\S+ (check-config.*)", (ROOT / "Packaging/holdfast-node.service").read_text())
         words = line.replace("/etc/holdfast", str(self.directory)).replace("$MAINPID", str(node.process.pid)).split()
         for text, variables, cause in [
@@ -166,6 +201,9 @@ class ConfigurationTest(FileTest):
             self.file(GOOD + text)
             outcome = node_command(*words, **variables)
             self.assertEqual((outcome.returncode, cause in outcome.stderr), (64 if cause else 0, True), outcome.stderr)
+        self.file(GOOD)
+        tokens.write_text("operate")
+        self.assertIn("--http-tokens is invalid", node_command(*words).stderr)
 
     def test_the_password_for_etcd_may_end_with_a_line_feed(self) -> None:
         etcdctl = ["etcdctl", "--endpoints", self.etcd]

@@ -49,10 +49,7 @@ import ToolOptions
         // If the arguments parse as `run` with --etcd, the first word is a replica's directory even if it is the name
         // of a subcommand. For a local node, such a directory must be written as a path, such as './status'.
         let isReplica = (try? Run.parse(words))?.replica.etcd != nil
-        let arguments = isReplica ? ["run"] + words : words
-        let command = try parseAsRoot(arguments)
-        try command.checkRepeatedOptions(in: arguments)
-        return command
+        return try checkedCommand(in: isReplica ? ["run"] + words : words)
     }
 }
 #else

@@ -101,6 +101,11 @@ struct Run: AsyncParsableCommand {
         }
     }
 
+    /// Loads the certificates and the tokens of the HTTP API.
+    func endpoint() throws -> APIEndpoint {
+        try APIEndpoint(listen, advertise: advertise, isReplica: replica.etcd != nil, credentials, clients)
+    }
+
     private func node(_ logger: Logger) throws -> NodeProcess {
         guard name != nil || replica.etcd == nil else { throw ValidationError("A replica needs --name.") }
         let name = name ?? "local"
@@ -111,13 +116,7 @@ struct Run: AsyncParsableCommand {
             )
         }
         try checkDirectory()
-        let endpoint = try APIEndpoint(
-            listen,
-            advertise: advertise,
-            isReplica: replica.etcd != nil,
-            credentials,
-            clients
-        )
+        let endpoint = try endpoint()
         if let exposure = endpoint.exposure {
             logger.warning(
                 """
@@ -161,8 +160,7 @@ struct Run: AsyncParsableCommand {
             throw ValidationError(
                 """
                 '\(shown)' has a local store, whose writes a replica would not deliver. Omit --etcd, or migrate \
-                the store into a new cluster: holdfast-node restore '\(shown)' --to NEW --etcd \
-                \(printable(replica.etcd ?? ""))
+                the store into a new cluster: holdfast-node restore '\(shown)' --to NEW --etcd ENDPOINTS
                 """
             )
         }
@@ -208,12 +206,12 @@ struct Run: AsyncParsableCommand {
     }
 
     private func serve(_ node: NodeProcess) async throws {
-        guard let endpoints = replica.etcd else { return try await node.runLocal() }
+        guard replica.etcd != nil else { return try await node.runLocal() }
         #if Etcd
-        try await node.runReplica(endpoints, replica, retention)
+        try await node.runReplica(replica.etcd ?? "", replica, retention)
         #else
         throw ValidationError(
-            "This build has no etcd support, so it cannot use '\(printable(endpoints))'. Rebuild with --traits Etcd."
+            "This build has no etcd support, so it cannot use --etcd. Rebuild with --traits Etcd."
         )
         #endif
     }

@@ -39,10 +39,10 @@ struct Status: AsyncParsableCommand {
     private static let responseTimeoutMilliseconds: Int64 = 15_000
 
     func run() async throws {
-        let node = node.trimmingWhitespace
+        let node = HTTPAddress.withoutUser(node.trimmingWhitespace)
         let address = (node.contains("://") ? node : "http://\(node)").withoutFinalSlashes
-        guard let url = try? HTTPAddress(address + "/status").url, url.fragment() == nil else {
-            throw ValidationError("'\(printable(node))' is not an address such as http://10.0.0.1:7001.")
+        guard let url = try? HTTPAddress(address + "/status").url, url.fragment() == nil, url.query() == nil else {
+            throw ValidationError("--node is not an address such as http://10.0.0.1:7001.")
         }
         let response = try await ask(url, address)
         guard let json = try? JSON(parsing: response), case .object(let members) = json,
@@ -69,14 +69,23 @@ struct Status: AsyncParsableCommand {
     private func ask(_ url: URL, _ address: String) async throws -> [UInt8] {
         var files = credentials
         let variables = NodeCredentials.tls
-        files.authority = files.authority ?? variables.authorityPath
+        var settings = HTTPClientTLS.Settings(prefix: "--http-")
+        if files.authority == nil {
+            (files.authority, settings.authority) = (variables.authorityPath, variables.settings.authority)
+        }
         if files.certificate == nil, let certificate = variables.certificatePath {
             (files.certificate, files.key) = (certificate, variables.privateKeyPath ?? certificate)
+            settings.certificate = variables.settings.certificate
+            settings.key = variables.privateKeyPath == nil ? settings.certificate : variables.settings.key
         }
         let client: ReplicaClient
         do throws(Credentials.Fault) {
             let loop = MultiThreadedEventLoopGroup.singleton.next()
-            client = ReplicaClient(credentials: try Credentials(files), token: NodeCredentials.token, on: loop)
+            client = ReplicaClient(
+                credentials: try Credentials(files, named: settings),
+                token: NodeCredentials.token,
+                on: loop
+            )
         } catch {
             throw ValidationError(error.description)
         }

@@ -75,9 +75,7 @@ import ToolOptions
 
     private static func parse(commandLine arguments: [String]) throws -> any ParsableCommand {
         do {
-            let command = try parseAsRoot(arguments)
-            try command.checkRepeatedOptions(in: arguments)
-            return command
+            return try checkedCommand(in: arguments)
         } catch  where subcommand == "append" && exitCode(for: error) != .success {
             throw Append.savingInput(after: error, arguments)
         }

@@ -75,8 +75,9 @@ extension CurlResponse {
 
 extension RegionUnavailable {
     /// Creates the error for a request that got no response.
-    init(_ error: CurlError, from url: URL) {
-        self.init("\(url.shown) did not respond: \(error.reason)", isUnreachable: !error.isSent)
+    init(_ error: CurlError, from address: String, hidingHost: Bool = false) {
+        let reason = hidingHost ? error.generalReason ?? error.reason : error.reason
+        self.init("\(address) did not respond: \(reason)", isUnreachable: !error.isSent)
     }
 
     /// Creates the error for a request that was not sent, because a file of headers or certificates is invalid.

@@ -14,6 +14,23 @@ package struct HTTPAddress: Sendable, Equatable {
     package let url: URL
     /// The URL as it is sent in a request: the given text, with only its non-ASCII characters percent-encoded.
     package let text: String
+    /// The text in a configuration file, if variables were expanded in it.
+    package var written: String?
+
+    /// The address for messages, without the parts that may be secret.
+    package var shown: String {
+        written.map { printable(Self.withoutUser($0).replacing(#/[?\#].*/#, with: "?...")) } ?? url.shown
+    }
+
+    /// Whether the host or the port may come from a variable.
+    var hidesHost: Bool {
+        written.map { Self.withoutUser($0).prefixMatch(of: #/\s*\w+://[^/?$]*([/?]|$)/#) == nil } ?? false
+    }
+
+    /// Removes the user and the password from a URL or from `HOST:PORT`.
+    package static func withoutUser(_ text: String) -> String {
+        text.replacing(#/^([^/]*://)?[^/?\#]*@/#) { $0.output.1 ?? "" }
+    }
 
     /// Parses an `http` or `https` URL; whitespace around it is ignored.
     package init(_ given: String) throws(Fault) {

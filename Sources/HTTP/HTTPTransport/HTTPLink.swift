@@ -53,7 +53,7 @@ public final class HTTPLink: ControllerLink {
         do {
             response = try await CurlClient.send(request)
         } catch {
-            throw RegionUnavailable(error, from: url)
+            throw RegionUnavailable(error, from: url.shown)
         }
         guard response.status == 200, !response.isBroken else {
             throw RegionUnavailable("\(url.shown) answered \(response.status): \(response.excerpt)")

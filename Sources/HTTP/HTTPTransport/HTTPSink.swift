@@ -63,7 +63,7 @@ public struct HTTPSink: ReplayTarget {
     private static let probeSecondsMax: UInt64 = 10
 
     /// Where batches are posted: an `http` or `https` address.
-    public var url: URL { didSet { givenURL = nil } }
+    public var url: URL { didSet { given = nil } }
     /// Additional headers, such as `Authorization`; they are never logged.
     ///
     /// `Content-Length`, `Holdfast-Attempt`, `Holdfast-Stream` and `Holdfast-After` always have the sink's own values,
@@ -79,10 +79,13 @@ public struct HTTPSink: ReplayTarget {
     package var values = ValueForm.base64
     /// A file with headers that replace or add to ``headers``; it is read for each request.
     package var headersPath: String?
+    package var headersSetting = FileSetting("--headers")
     /// The value of `Holdfast-Via`, by which a `holdfast-node` detects a forwarding loop.
     package var path: DeliveryPath?
-    /// The text of ``url`` as the user gave it.
-    private var givenURL: String?
+    /// ``url`` as the user gave it.
+    private var given: HTTPAddress?
+
+    private var shown: String { given?.shown ?? url.shown }
 
     /// Creates a sink.
     ///
@@ -119,7 +122,7 @@ public struct HTTPSink: ReplayTarget {
 
     package init(_ address: HTTPAddress) {
         self.init(url: address.url)
-        givenURL = address.text
+        given = address
     }
 
     /// The closure that posts a batch, as ``send(_:)`` does.
@@ -157,10 +160,10 @@ public struct HTTPSink: ReplayTarget {
         case .success(let response):
             guard response.isGatewayError || response.configurationError != nil || (300..<400).contains(response.status)
             else { return }
-            failure = RegionUnavailable("\(url.shown) answered \(response.status)")
+            failure = RegionUnavailable("\(shown) answered \(response.status)")
             guard response.status == 502 else { throw failure }
         case .failure(let error):
-            failure = RegionUnavailable(error, from: url)
+            failure = RegionUnavailable(error, from: shown, hidingHost: given?.hidesHost ?? false)
             guard error.isUnanswered else { throw failure }
         }
         guard try await respondsToOtherMethods(isBehindProxy: (try? result.get()) != nil) else { throw failure }
@@ -198,10 +201,10 @@ public struct HTTPSink: ReplayTarget {
     /// Returns ``headers`` merged with the headers in the file at ``headersPath``, which take precedence.
     package func readHeaders() throws(TextFile.Fault) -> [String: String] {
         guard let headersPath else { return headers }
-        let name = "'\(printable(headersPath))'"
-        let read = try HTTPHeader.parse(try TextFile(reading: headersPath), from: name)
+        let name = headersSetting.file(at: headersPath)
+        let read = try HTTPHeader.parse(try TextFile(reading: headersPath, of: headersSetting), from: "the \(name)")
         // Reject an empty file instead of sending without its headers: a file is briefly empty while it is rewritten.
-        guard !read.isEmpty else { throw TextFile.Fault("The file \(name) has no header") }
+        guard !read.isEmpty else { throw TextFile.Fault("The \(name) has no header") }
         var all = headers
         for (name, value) in read { all[all.name(name)] = value }
         return all
@@ -234,7 +237,7 @@ public struct HTTPSink: ReplayTarget {
         if let epoch = epoch() { all["Holdfast-Epoch"] = "\(epoch)" }
         if let member { all["Holdfast-Member"] = member }
         if let path { all[DeliveryPath.header] = path.description }
-        return try CurlRequest(method, url, as: givenURL, type: type, all, tls, body: body)
+        return try CurlRequest(method, url, as: given?.text, type: type, all, tls, body: body)
     }
 
     private func answer(to request: CurlRequest, _ batch: ReplayBatch?) async throws -> CurlResponse {
@@ -242,7 +245,7 @@ public struct HTTPSink: ReplayTarget {
             return try await CurlClient.send(request)
         } catch {
             try Task.checkCancellation()
-            var failure = RegionUnavailable(error, from: url)
+            var failure = RegionUnavailable(error, from: shown, hidingHost: given?.hidesHost ?? false)
             if error.isSent { failure.description += Self.sizeHint(batch) }
             throw failure
         }
@@ -256,12 +259,14 @@ public struct HTTPSink: ReplayTarget {
     private func checkStatus(_ response: CurlResponse, _ batch: ReplayBatch?) throws {
         let hint = response.mayConcernSize ? Self.sizeHint(batch) : ""
         let quotedBody = response.excerpt.isEmpty ? "" : ": \(response.excerpt)"
-        let what = "\(url.shown) answered \(response.status)"
+        let what = "\(shown) answered \(response.status)"
         switch response.status {
         case 200..<300 where response.isBroken: throw RegionUnavailable("\(what), but the response was cut off")
         case 200..<300: return
         case 300..<400:
-            let other = response.headers["location"].flatMap { URL(string: $0, relativeTo: url)?.absoluteURL.shown }
+            // The target of a redirect usually repeats parts of the address, which may come from variables.
+            let location = given?.written == nil ? response.headers["location"] : nil
+            let other = location.flatMap { URL(string: $0, relativeTo: url)?.absoluteURL.shown }
             throw ReplayMisdirected(
                 "\(what), a redirect" + (other.map { " to \($0)" } ?? "")
                     + ". Nothing was delivered, and nothing was sent there. Post to the address that takes the writes."
@@ -288,7 +293,7 @@ extension HTTPSink: NegotiatingTarget {
     package func send(_ batch: ReplayBatch, _ options: SendOptions) async throws -> ReceiverFeatures {
         let response = try await answer(to: try request(batch, options), batch)
         let features = ReceiverFeatures(headers: response.headers)
-        let what = "\(url.shown) answered \(response.status)"
+        let what = "\(shown) answered \(response.status)"
         switch response.status {
         case 413 where batch.entries.count > 1: throw BatchDeclined(.size, "\(what): the body is too large")
         case 415 where options.isCompressed: throw BatchDeclined(.encoding, "\(what): it does not decode zstd")

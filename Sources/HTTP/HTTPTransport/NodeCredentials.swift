@@ -8,11 +8,13 @@ package enum NodeCredentials {
     package static var token: String? { variable("HOLDFAST_TOKEN") }
 
     package static var tls: HTTPClientTLS {
-        HTTPClientTLS(
+        var tls = HTTPClientTLS(
             authorityPath: variable("HOLDFAST_AUTHORITY"),
             certificatePath: variable("HOLDFAST_CERTIFICATE"),
             privateKeyPath: variable("HOLDFAST_KEY")
         )
+        tls.settings = .init("HOLDFAST_AUTHORITY", "HOLDFAST_CERTIFICATE", "HOLDFAST_KEY")
+        return tls
     }
 
     private static func variable(_ name: String) -> String? {

@@ -138,7 +138,7 @@ extension RegionFailoverController {
 
 extension FailoverConfiguration {
     /// Describes each setting in which this stored configuration differs from `wanted`, with both values.
-    package func differences(from wanted: Self) -> [String] {
+    fileprivate func differences(from wanted: Self) -> [String] {
         var differences: [String] = []
         func compare<Value: Equatable>(_ name: String, _ path: KeyPath<Self, Value>, _ text: (Value) -> String) {
             guard self[keyPath: path] != wanted[keyPath: path] else { return }

@@ -45,16 +45,22 @@ extension EtcdConfiguration.TLS {
     /// Reads the certificate and key files, and returns the TLS settings for a new connection.
     func security() throws -> HTTP2ClientTransport.Posix.TransportSecurity {
         var configuration = HTTP2ClientTransport.Posix.TransportSecurity.TLS.defaults
-        if let authorityPath { configuration.trustRoots = .certificates(try Self.certificates(authorityPath)) }
+        if let authorityPath {
+            configuration.trustRoots = .certificates(try Self.certificates(authorityPath, "authority"))
+        }
         if let certificatePath, let privateKeyPath {
-            configuration.certificateChain = try Self.certificates(certificatePath)
-            configuration.privateKey = .bytes(try TextFile(reading: privateKeyPath).pem, format: .pem)
+            configuration.certificateChain = try Self.certificates(certificatePath, "certificate")
+            configuration.privateKey = .bytes(try Self.pem(privateKeyPath, "key"), format: .pem)
         }
         return .tls(configuration)
     }
 
-    private static func certificates(_ path: String) throws -> [TLSConfig.CertificateSource] {
-        try NIOSSLCertificate.fromPEMBytes(TextFile(reading: path).pem).map {
+    private static func pem(_ path: String, _ content: String) throws -> [UInt8] {
+        try TextFile(reading: path, of: FileSetting("the \(content) for etcd")).pem
+    }
+
+    private static func certificates(_ path: String, _ content: String) throws -> [TLSConfig.CertificateSource] {
+        try NIOSSLCertificate.fromPEMBytes(pem(path, content)).map {
             .bytes(try $0.toDERBytes(), format: .der)
         }
     }

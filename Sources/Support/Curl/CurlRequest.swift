@@ -58,6 +58,8 @@ package struct CurlResponse: Sendable {
 package struct CurlError: Error, Sendable {
     /// The cause, in libcurl's own words if available.
     package let reason: String
+    /// libcurl's general text for the cause, which names no host and no port.
+    package var generalReason: String?
     /// Whether any part of the request's body was sent.
     package var isSent = false
     /// Whether the server received the request, and closed the connection without a response.

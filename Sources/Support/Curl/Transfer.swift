@@ -68,10 +68,15 @@ private import Platform
         }
         let bytes = unsafe holdfast_curl_sent_bytes(handle)
         if bytes > sent.bytes { sent = (bytes, now) }
-        func failure(_ reason: String) -> Result<CurlResponse, CurlError> {
-            .failure(CurlError(reason: reason, isSent: sent.bytes > 0, isUnanswered: code == CURLE_GOT_NOTHING))
+        func failure(_ reason: String, general: String? = nil) -> Result<CurlResponse, CurlError> {
+            var error = CurlError(reason: reason, generalReason: general)
+            (error.isSent, error.isUnanswered) = (sent.bytes > 0, code == CURLE_GOT_NOTHING)
+            return .failure(error)
         }
-        if let code { return failure(reason(code)) }
+        if let code {
+            let isCurls = code != 0 && headBytes <= Self.headBytesMax
+            return failure(reason(code), general: isCurls ? unsafe String(cString: curl_easy_strerror(code)) : nil)
+        }
         if isCancelled { return failure("cancelled") }
         guard let silenceSecondsMax, now - sent.nanoseconds > silenceSecondsMax * 1_000_000_000 else { return nil }
         return failure("it was silent for \(silenceSecondsMax) seconds")

@@ -112,9 +112,9 @@ struct APIEndpoint: Sendable {
     private static func base(_ text: String, _ scheme: String) throws -> String {
         guard text.contains("://") else { return "\(scheme)://\(try ListenAddress(text))" }
         do throws(HTTPAddress.Fault) {
-            return try HTTPAddress(text).text.withoutFinalSlashes
+            return HTTPAddress.withoutUser(try HTTPAddress(text).text).withoutFinalSlashes
         } catch {
-            throw ValidationError("--advertise '\(printable(text))' is not a usable URL: \(error).")
+            throw ValidationError("--advertise is not a usable URL: \(error).")
         }
     }
 

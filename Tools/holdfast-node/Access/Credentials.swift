@@ -1,5 +1,6 @@
 #if Server
 import ArgumentParser
+import HTTPTransport
 import Logging
 import NIOSSL
 import Platform
@@ -48,6 +49,7 @@ final class Credentials: Sendable {
     private struct Content: Sendable {
         /// The files from which ``server`` was built.
         var files: TLSFiles
+        var dates: [CertificateDates]
         /// The TLS context for incoming connections; nil without TLS.
         var server: NIOSSLContext?
         /// A warning if other replicas would fail the TLS handshake with ``server``, although other clients may
@@ -61,8 +63,9 @@ final class Credentials: Sendable {
     }
 
     private static let pollInterval = Duration.seconds(1)
+    private static let tokensSetting = FileSetting("--http-tokens")
 
-    private let paths: [String: String]
+    private let paths: TLSFiles.Paths
     private let tokensPath: String?
     private let host: String?
     /// Whether other replicas connect to this process.
@@ -73,19 +76,28 @@ final class Credentials: Sendable {
     ///
     /// `clients`: The PEM file of the authority that signs the clients' certificates.
     /// `host`: The host at which others reach this node; nil for a process that is only a client.
-    init(_ options: CredentialOptions, clients: String? = nil, servingAs host: String? = nil, hasPeers: Bool = false)
+    init(
+        _ options: CredentialOptions,
+        named settings: HTTPClientTLS.Settings = .init(prefix: "--http-"),
+        clients: String? = nil,
+        servingAs host: String? = nil,
+        hasPeers: Bool = false
+    )
         throws(Fault)
     {
-        let all = [
-            "--http-authority": options.authority, "--http-certificate": options.certificate,
-            "--http-key": options.key, "--http-clients": clients,
-        ]
-        (paths, tokensPath, self.host, self.hasPeers) = (all.compactMapValues(\.self), options.tokens, host, hasPeers)
-        var content = Content(files: TLSFiles(reading: paths))
+        var tls = HTTPClientTLS(
+            authorityPath: options.authority,
+            certificatePath: options.certificate,
+            privateKeyPath: options.key
+        )
+        tls.settings = settings
+        (paths, tokensPath, self.host, self.hasPeers) = (.init(tls, clients: clients), options.tokens, host, hasPeers)
+        let files = TLSFiles(reading: paths)
+        var content = Content(files: files, dates: files.dates)
         (content.tokens, content.tokensProblem) = Self.readTokens(tokensPath)
         if let problem = content.tokensProblem { throw Fault(problem) }
         _ = try content.files.client()
-        if let host { (content.server, content.peerProblem) = try content.files.verifiedServer(as: host) }
+        if let host { (content.server, content.peerProblem) = try files.verifiedServer(as: host, hasPeers: hasPeers) }
         self.content = Lock(content)
     }
 
@@ -93,17 +105,15 @@ final class Credentials: Sendable {
     var server: NIOSSLContext? { content.withLock { $0.server } }
     /// The bearer tokens that are currently accepted, and their roles; nil if clients need no token.
     var tokens: Tokens? { content.withLock { $0.tokens } }
-    /// When the certificates in use expire, which are not those in the files if a reload has failed.
-    var expiry: CertificateExpiry { content.withLock { $0.files }.expiry }
+    /// The dates of the certificates in use, which are not those in the files if a reload has failed.
+    var dates: [CertificateDates] { content.withLock { $0.dates } }
     /// Whether clients need a certificate.
-    var needsCertificates: Bool { paths["--http-clients"] != nil }
+    var needsCertificates: Bool { paths.all[.clients] != nil }
 
     /// The current problems with the certificate and token files, for the log and the node's status; nil if there are
     /// none.
     var problem: String? {
-        let all = content.withLock { [$0.tokensProblem, $0.filesProblem, hasPeers ? $0.peerProblem : nil] }.compactMap(
-            \.self
-        )
+        let all = content.withLock { [$0.tokensProblem, $0.filesProblem, $0.peerProblem] }.compactMap(\.self)
         return all.isEmpty ? nil : all.joined(separator: " ")
     }
 
@@ -125,11 +135,11 @@ final class Credentials: Sendable {
     /// Tokens are reloaded independently of certificates, so that an invalid certificate cannot keep a revoked token in
     /// use. Certificates that were refused are tried again, because one that is not valid yet becomes so by itself.
     func follow(_ logger: Logger) async throws {
-        guard !paths.isEmpty || tokensPath != nil else { return }
-        var seen = (files: content.withLock { $0.files }, tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
+        guard !paths.all.isEmpty || tokensPath != nil else { return }
+        var seen = (files: content.withLock { $0.files }, tokens: tokensPath.flatMap { try? TextFile.bytes(at: $0) })
         while true {
             try await Task.sleep(for: Self.pollInterval)
-            let now = (files: TLSFiles(reading: paths), tokens: tokensPath.flatMap { try? TextFile(reading: $0) })
+            let now = (files: TLSFiles(reading: paths), tokens: tokensPath.flatMap { try? TextFile.bytes(at: $0) })
             let before = problem
             reloadTokens()
             if content.withLock({ $0.files != now.files || $0.filesProblem != nil }) { reload(now.files) }
@@ -151,21 +161,34 @@ final class Credentials: Sendable {
     private func reload(_ files: TLSFiles) {
         do throws(Fault) {
             _ = try files.client()
-            let (server, problem) = try files.verifiedServer(as: host ?? "")
-            content.withLock { ($0.files, $0.server, $0.peerProblem, $0.filesProblem) = (files, server, problem, nil) }
+            let (server, problem) = try files.verifiedServer(as: host ?? "", hasPeers: hasPeers)
+            let new = files.dates
+            for isLeaf in [true, false] where dateProblem(dates, ofLeafOnly: isLeaf) == nil {
+                if let problem = dateProblem(new, ofLeafOnly: isLeaf) { throw Fault(problem) }
+            }
+            content.withLock { content in
+                (content.files, content.dates, content.filesProblem) = (files, new, nil)
+                (content.server, content.peerProblem) = (server, problem)
+            }
         } catch {
             content.withLock { $0.filesProblem = "\(error) The node keeps its previous certificates." }
         }
+    }
+
+    /// Why clients would refuse the node's certificate for its dates; nil if they would not.
+    func dateProblem(_ dates: [CertificateDates], ofLeafOnly: Bool) -> String? {
+        let fault = dates.first(where: \.isChain)?.fault(ofLeafOnly: ofLeafOnly)
+        return fault.map { "The certificate in the \(paths.file(.certificate)) \($0)." }
     }
 
     private static func readTokens(_ path: String?, replacing old: Tokens? = nil) -> (tokens: Tokens?, problem: String?)
     {
         guard let path else { return (nil, nil) }
         do throws(TextFile.Fault) {
-            let (tokens, fault) = Tokens.parse(try TextFile(reading: path), replacing: old)
-            return (tokens, fault.map { "The file '\(path)' of --http-tokens is invalid: \($0)." })
+            let (tokens, fault) = Tokens.parse(try TextFile(reading: path, of: tokensSetting), replacing: old)
+            return (tokens, fault.map { "The \(tokensSetting.file(at: path)) is invalid: \($0)." })
         } catch {
-            return (nil, "--http-tokens: \(error).")
+            return (nil, "\(error).")
         }
     }
 }

@@ -1,4 +1,5 @@
 #if Server
+import HTTPTransport
 import NIOCore
 import NIOEmbedded
 import NIOSSL
@@ -9,26 +10,44 @@ import TextFormats
 struct TLSFiles: Sendable, Equatable {
     typealias Fault = Credentials.Fault
 
-    /// The path of each file, keyed like `contents` by the command-line option that names it, such as `--http-key`.
-    private let paths: [String: String]
-    private let contents: [String: Result<TextFile, TextFile.Fault>]
+    enum Kind { case authority, certificate, key, clients }
 
-    init(reading paths: [String: String]) {
-        self.paths = paths
-        contents = paths.mapValues { path in Result { () throws(TextFile.Fault) in try TextFile(reading: path) } }
+    /// Where the files are, and the settings that name them.
+    struct Paths: Sendable, Equatable {
+        private(set) var all: [Kind: String]
+        private let settings: [Kind: FileSetting]
+
+        /// `clients` is the file of the authority that signs the clients' certificates.
+        init(_ tls: HTTPClientTLS, clients: String? = nil) {
+            all = [
+                .authority: tls.authorityPath, .certificate: tls.certificatePath, .key: tls.privateKeyPath,
+                .clients: clients,
+            ].compactMapValues(\.self)
+            settings = [
+                .authority: tls.settings.authority, .certificate: tls.settings.certificate, .key: tls.settings.key,
+            ]
+        }
+
+        func setting(_ kind: Kind) -> FileSetting { settings[kind] ?? FileSetting("--http-clients") }
+        func file(_ kind: Kind) -> String { setting(kind).file(at: all[kind] ?? "") }
     }
 
-    var expiry: CertificateExpiry {
-        var expiry = CertificateExpiry()
-        for (option, path) in paths {
-            let file = try? contents[option]?.get()
-            switch option {
-            case "--http-certificate": expiry.add(chain: file, at: path)
-            case "--http-authority", "--http-clients": expiry.add(authorities: file, at: path)
-            default: break
+    private let paths: Paths
+    private var contents: [Kind: Result<TextFile, TextFile.Fault>] = [:]
+
+    init(reading paths: Paths) {
+        self.paths = paths
+        for (kind, path) in paths.all {
+            contents[kind] = Result { () throws(TextFile.Fault) in try TextFile(reading: path, of: paths.setting(kind))
             }
         }
-        return expiry
+    }
+
+    /// Parses the dates of the certificates.
+    var dates: [CertificateDates] {
+        paths.all.filter { $0.key != .key }.map { kind, path in
+            CertificateDates(try? contents[kind]?.get(), shownAs: path, isChain: kind == .certificate)
+        }
     }
 
     /// Builds the client-side TLS context with which this process sends requests to a replica.
@@ -36,7 +55,7 @@ struct TLSFiles: Sendable, Equatable {
         var configuration = TLSConfiguration.makeClientConfiguration()
         configuration.minimumTLSVersion = .tlsv12
         configuration.certificateVerification = verification
-        if let authority = try certificates("--http-authority") {
+        if let authority = try certificates(.authority) {
             configuration.trustRoots = .certificates(authority)
         } else if let path = System.variable("SSL_CERT_FILE"), FileSystem.exists(path) {
             configuration.trustRoots = .file(path)
@@ -50,18 +69,19 @@ struct TLSFiles: Sendable, Equatable {
     /// Builds the server's TLS context, and tests it with in-memory handshakes against this node's own client.
     ///
     /// Replicas fetch snapshots from each other with that client, which accepts fewer certificates than curl does.
-    /// Without the test, such a certificate would only fail once a replica needs a snapshot.
+    /// Without the test, such a certificate would only fail once a replica needs a snapshot. Without `hasPeers`, only
+    /// the key and the authority are tested.
     ///
     /// - Returns: The context, which is nil without TLS, and a warning if other replicas cannot connect although other
     ///   clients can.
     /// - Throws: If the certificate is unusable, or `--http-authority` does not accept it.
-    func verifiedServer(as host: String) throws(Fault) -> (NIOSSLContext?, problem: String?) {
-        let clients = try certificates("--http-clients")
+    func verifiedServer(as host: String, hasPeers: Bool) throws(Fault) -> (NIOSSLContext?, problem: String?) {
+        let clients = try certificates(.clients)
         guard let open = try server(clients: nil), let server = try server(clients: clients) else {
             guard clients == nil else { throw Fault("--http-clients needs --http-certificate and --http-key.") }
             return (nil, nil)
         }
-        let name = "the certificate '\(paths["--http-certificate"] ?? "")'"
+        let name = "the certificate '\(paths.all[.certificate] ?? "")'"
         if let error = Self.handshake(try client(verifying: .none), open, host) {
             throw Fault(
                 """
@@ -70,9 +90,11 @@ struct TLSFiles: Sendable, Equatable {
                 """
             )
         }
+        let authority = paths.all[.authority]
+        guard hasPeers || authority != nil else { return (server, nil) }
         let problem: String?
         if Self.handshake(try client(verifying: .noHostnameVerification), open, host) != nil {
-            guard let authority = paths["--http-authority"] else {
+            guard let authority else {
                 return (
                     server,
                     Self.unreachable(
@@ -87,6 +109,8 @@ struct TLSFiles: Sendable, Equatable {
                 followed by its chain.
                 """
             )
+        } else if !hasPeers {
+            problem = nil
         } else if Self.handshake(try client(), open, host) != nil {
             problem = "\(name) is not valid for the host '\(host)'. Add that name to it, or change --advertise"
         } else if Self.handshake(try client(), server, host) != nil {
@@ -156,24 +180,24 @@ struct TLSFiles: Sendable, Equatable {
 
     // MARK: Parsing
 
-    private func pem(_ option: String) throws(Fault) -> [UInt8]? {
-        do throws(TextFile.Fault) { return try contents[option]?.get().pem } catch {
-            throw Fault("\(option): \(error).")
+    private func pem(_ kind: Kind) throws(Fault) -> [UInt8]? {
+        do throws(TextFile.Fault) { return try contents[kind]?.get().pem } catch {
+            throw Fault("\(error).")
         }
     }
 
-    private func certificates(_ option: String) throws(Fault) -> [NIOSSLCertificate]? {
-        guard let bytes = try pem(option) else { return nil }
+    private func certificates(_ kind: Kind) throws(Fault) -> [NIOSSLCertificate]? {
+        guard let bytes = try pem(kind) else { return nil }
         guard let all = try? NIOSSLCertificate.fromPEMBytes(bytes), !all.isEmpty else {
-            throw Fault("The file '\(paths[option] ?? "")' of \(option) has no valid certificate in PEM format.")
+            throw Fault("The \(paths.file(kind)) has no valid certificate in PEM format.")
         }
         return all
     }
 
     private func identity() throws(Fault) -> ([NIOSSLCertificateSource], NIOSSLPrivateKeySource)? {
-        guard let chain = try certificates("--http-certificate"), let bytes = try pem("--http-key") else { return nil }
+        guard let chain = try certificates(.certificate), let bytes = try pem(.key) else { return nil }
         guard let key = try? NIOSSLPrivateKey(bytes: bytes, format: .pem) else {
-            throw Fault("The file '\(paths["--http-key"] ?? "")' of --http-key has no valid key in PEM format.")
+            throw Fault("The \(paths.file(.key)) has no valid key in PEM format.")
         }
         return (chain.map { .certificate($0) }, .privateKey(key))
     }
@@ -183,8 +207,8 @@ struct TLSFiles: Sendable, Equatable {
             return try NIOSSLContext(configuration: configuration)
         } catch {
             throw Fault(
-                "The key '\(paths["--http-key"] ?? "")' does not belong to the certificate "
-                    + "'\(paths["--http-certificate"] ?? "")': \(error)"
+                "The key '\(paths.all[.key] ?? "")' does not belong to the certificate "
+                    + "'\(paths.all[.certificate] ?? "")': \(error)"
             )
         }
     }

@@ -16,7 +16,8 @@ struct CheckConfig: ParsableCommand {
             file, and 64 otherwise.
 
             A running node keeps the options and variables with which it was started. With --pid, the check also \
-            fails if the file conflicts with those options, or if a variable that it uses has changed since.
+            fails if the file conflicts with those options, if a variable that it uses has changed since, or if the \
+            node's certificate or token files are invalid.
 
             Example:
               holdfast-node check-config regions.toml
@@ -38,8 +39,8 @@ struct CheckConfig: ParsableCommand {
         print("'\(printable(file))' is valid. Regions with a URL: \(list(addressed)).")
         guard let declaration = content.deployment else { return }
         let first = declaration.change.configuration
-        let names = [list(first.regions), first.local.rawValue].map(declaration.concealment.applied)
-        print("A new node creates a deployment of \(names[0]), with the primary \(names[1]).")
+        let names = declaration.text(of: "regions").split(separator: ",").sorted().joined(separator: ", ")
+        print("A new node creates a deployment of \(names), with the primary \(declaration.text(of: "local")).")
         let others = addressed.filter { !first.regions.contains($0) }
         if !others.isEmpty { print("These regions are not in it, and get no queue: \(list(others)).") }
     }
@@ -74,6 +75,8 @@ struct CheckConfig: ParsableCommand {
         // The node's options can have relative paths.
         _ = FileManager.default.changeCurrentDirectoryPath("/proc/\(process)/cwd")
         _ = try ConfigurationFile(path, beside: try node.regions.settings(declaring: node.deployment))
+        let credentials = try node.endpoint().credentials
+        if let problem = credentials.dateProblem(credentials.dates, ofLeafOnly: true) { throw Failure(.usage, problem) }
     }
 }
 #endif

@@ -78,7 +78,8 @@ private struct ConfigurationReader: Sendable {
     var located: (key: [String], line: Int?)?
 
     func text() -> Result<String, Failure> {
-        Result { () throws(TextFile.Fault) in try TextFile(reading: path).text }.mapError { invalid(nil, "\($0)") }
+        Result { () throws(TextFile.Fault) in try TextFile(reading: path, of: FileSetting("the configuration")).text }
+            .mapError { Failure(.usage, "\($0).") }
     }
 
     mutating func settings(in text: String) throws(Failure) -> Settings {

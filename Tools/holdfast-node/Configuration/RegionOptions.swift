@@ -49,7 +49,7 @@ struct RegionOptions: ParsableArguments {
         guard let names = regions?.split(separator: ",").map(\.trimmingWhitespace) else { return settings }
         do throws(Settings.Mistake) {
             let fields: JSONFields = ["local": names.first ?? "", "regions": names]
-            settings.deployment = try Settings.deployment(fields.json, Concealment())
+            settings.deployment = try Settings.deployment(fields.json, written: fields.json)
         } catch {
             throw ValidationError("--deployment is invalid: \(printable(error.text))")
         }

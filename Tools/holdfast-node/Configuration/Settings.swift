@@ -22,10 +22,16 @@ struct Settings: Sendable {
     /// The environment variables that the file uses.
     private(set) var variables: Set<String> = []
 
-    private static var files: [String: WritableKeyPath<Receiver, String?>] {
+    private typealias FileKey = (
+        name: String, path: WritableKeyPath<Receiver, String?>, setting: WritableKeyPath<Receiver, FileSetting>
+    )
+
+    /// The keys that name files.
+    private static var files: [FileKey] {
         [
-            "headers-file": \.headersPath, "authority": \.tls.authorityPath, "certificate": \.tls.certificatePath,
-            "key": \.tls.privateKeyPath,
+            ("authority", \.tls.authorityPath, \.tls.settings.authority),
+            ("certificate", \.tls.certificatePath, \.tls.settings.certificate),
+            ("headers-file", \.headersPath, \.headersSetting), ("key", \.tls.privateKeyPath, \.tls.settings.key),
         ]
     }
 
@@ -43,33 +49,24 @@ struct Settings: Sendable {
                 throw Mistake(path, "region '\(name)' is also given with --region; define it in only one place")
             }
             try Self.checkQuotes(ofRegion: name, table)
-            let receiver = try all.expanding(table, at: path) { (expanded, concealment) throws(Mistake) in
-                var receiver = try Self.receiver(expanded, at: path, in: directory)
-                receiver.concealment = concealment
-                receiver.concealment.add(receiver.address, writtenAs: table.members?["url"]?.stringValue ?? "")
-                return receiver
-            }
-            all.receivers[region] = receiver
+            let expanded = try all.expand(table, at: path)
+            all.receivers[region] = try Self.receiver(expanded, written: table, at: path, in: directory)
         }
         if let table = tables["deployment"] {
             guard deployment == nil else { throw Mistake(["deployment"], "--deployment is given too; use only one") }
-            all.deployment = try all.expanding(table, at: ["deployment"], for: Self.deployment)
+            all.deployment = try Self.deployment(try all.expand(table, at: ["deployment"]), written: table)
         }
         return all
     }
 
-    /// Expands the variables of a table and parses it; a mistake shows the file's text, and never the expansion.
-    private mutating func expanding<Value>(
-        _ table: JSON,
-        at path: [String],
-        for parse: (JSON, Concealment) throws(Mistake) -> Value
-    ) throws(Mistake) -> Value {
+    /// Expands the variables of a table.
+    ///
+    /// Any of them may hold a secret, so no message may quote the result.
+    private mutating func expand(_ table: JSON, at path: [String]) throws(Mistake) -> JSON {
         var used = Variables()
         let expanded = try used.expand(table, at: path)
         variables.formUnion(used.names)
-        do throws(Mistake) { return try parse(expanded, used.concealment) } catch {
-            throw Mistake(error.path, used.concealment.applied(to: error.text))
-        }
+        return expanded
     }
 
     /// Throws if the table of a region contains that of another: TOML reads `[regions.eu.west]` as `west` inside `eu`.
@@ -86,11 +83,26 @@ struct Settings: Sendable {
     }
 
     /// Parses `[deployment]`, which has the fields of the first `POST /configure`.
-    static func deployment(_ json: JSON, _ concealment: Concealment) throws(Mistake) -> Declaration {
+    ///
+    /// `written` is the same table before its variables were expanded.
+    static func deployment(_ json: JSON, written: JSON) throws(Mistake) -> Declaration {
         let path = ["deployment"]
         let keys = DeploymentChange.members.filter { !["force", "add", "remove"].contains($0) }
         let fields = try table(json, at: path, keys: keys)
         var key: String?
+        /// The library's messages quote values, so they cannot be used for a field that has a variable.
+        func mistake(in field: String?, _ cause: String) -> Mistake {
+            let path = path + fields.keys.filter { $0 == field }
+            guard let field, let text = written.members?[field], text != fields[field] else {
+                return Mistake(path, cause)
+            }
+            return Mistake(
+                path,
+                "\(field) = \(text.line) is invalid once its variables are expanded. Only names "
+                    + "of regions can come from variables. Each has 1 to 63 characters from A-Z a-z 0-9 . _ -, and "
+                    + "must occur once in 'regions'"
+            )
+        }
         do {
             // Try each field by itself first, so that an error has the line of its field.
             let sample = FailoverConfiguration(local: "sample", regions: ["sample"])
@@ -100,29 +112,36 @@ struct Settings: Sendable {
                 _ = try DeploymentChange(.object([(name, value)]), changing: sample)
             }
             key = nil
-            return try Declaration(json, concealment: concealment)
+            return try Declaration(json, written: written)
         } catch let error as FailoverError {
-            throw Mistake(path + fields.keys.filter { $0 == error.field }, error.message)
+            throw mistake(in: error.field, error.message)
         } catch {
-            throw Mistake(path + fields.keys.filter { $0 == key }, "\(error)")
+            throw mistake(in: key, "\(error)")
         }
     }
 
-    /// Parses one `[regions.NAME]`.
-    private static func receiver(_ json: JSON, at path: [String], in directory: String) throws(Mistake) -> Receiver {
-        let fields = try table(json, at: path, keys: ["url", "headers"] + files.keys.sorted())
+    /// Parses one `[regions.NAME]`; `written` is the same table before its variables were expanded.
+    private static func receiver(_ json: JSON, written: JSON, at path: [String], in directory: String) throws(Mistake)
+        -> Receiver
+    {
+        let fields = try table(json, at: path, keys: ["url", "headers"] + files.map(\.name))
         func string(_ key: String) throws(Mistake) -> String? {
             guard let value = fields[key] else { return nil }
             guard let text = value.stringValue else { throw Mistake(path + [key], "'\(key)' must be text in quotes") }
             return text
+        }
+        func unexpanded(_ key: String) -> String? {
+            written.members?[key].flatMap { $0 == fields[key] ? nil : $0.stringValue }
         }
         guard let url = try string("url") else { throw Mistake(path, "[\(path.joined(separator: "."))] has no 'url'") }
         var receiver: Receiver
         do throws(HTTPAddress.Fault) { receiver = Receiver(try HTTPAddress(url)) } catch {
             throw Mistake(path + ["url"], "'url' cannot be used: \(error)")
         }
-        for (key, property) in files.sorted(by: { $0.key < $1.key }) {
-            receiver[keyPath: property] = try string(key).map { $0.hasPrefix("/") ? $0 : "\(directory)/\($0)" }
+        receiver.address.written = unexpanded("url")
+        for file in files {
+            receiver[keyPath: file.path] = try string(file.name).map { $0.hasPrefix("/") ? $0 : "\(directory)/\($0)" }
+            receiver[keyPath: file.setting] = FileSetting("the setting '\(file.name)'", written: unexpanded(file.name))
         }
         guard case .object(let headers) = fields["headers"] ?? .object([]) else {
             throw Mistake(path + ["headers"], "'headers' must be a table; for a file of headers, use 'headers-file'")
@@ -134,10 +153,8 @@ struct Settings: Sendable {
             receiver.headers[name] = text
         }
         do throws(TextFile.Fault) { try receiver.checkFiles() } catch {
-            let named = files.filter { file in
-                receiver[keyPath: file.value].map { error.description.contains("'\($0)'") } ?? false
-            }
-            throw Mistake(path + named.keys.sorted().prefix(1), error.description)
+            let named = files.filter { error.description.contains(receiver[keyPath: $0.setting].name) }
+            throw Mistake(path + named.map(\.name).prefix(1), error.description)
         }
         return receiver
     }

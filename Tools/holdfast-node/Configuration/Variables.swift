@@ -1,13 +1,10 @@
 #if Server
 import Platform
-import ServerAPI
 import TextFormats
 
 /// Expands the environment variables in a table of the configuration file, and remembers which ones it has used.
 struct Variables {
     private(set) var names: Set<String> = []
-    /// Removes the values from messages.
-    private(set) var concealment = Concealment()
 
     /// Replaces each `${NAME}` in a string value with that environment variable, and each `$${` with `${`.
     ///
@@ -44,7 +41,6 @@ struct Variables {
             )
         }
         names.insert(name)
-        concealment.add(value, ofVariable: name)
         return value
     }
 }

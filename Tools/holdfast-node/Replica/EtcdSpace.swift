@@ -1,6 +1,7 @@
 #if Etcd
 import EtcdLog
 import Foundation
+import HTTPTransport
 import NIOCore
 import NIOSSL
 import Platform
@@ -19,11 +20,13 @@ final class EtcdSpace: Sendable {
 
     init(tls: EtcdConfiguration.TLS?, on loop: any EventLoop) {
         scheme = tls == nil ? "http" : "https"
-        let paths = [
-            "--http-authority": tls?.authorityPath, "--http-certificate": tls?.certificatePath,
-            "--http-key": tls?.privateKeyPath,
-        ]
-        let files = paths.compactMapValues(\.self)
+        var own = HTTPClientTLS(
+            authorityPath: tls?.authorityPath,
+            certificatePath: tls?.certificatePath,
+            privateKeyPath: tls?.privateKeyPath
+        )
+        own.settings = .init(prefix: "--")
+        let files = TLSFiles.Paths(own)
         client = ReplicaClient(loop: loop, tls: { try TLSFiles(reading: files).client() }, token: { nil })
     }
 

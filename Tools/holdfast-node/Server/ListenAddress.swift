@@ -13,6 +13,7 @@ struct ListenAddress: Sendable, CustomStringConvertible {
     /// Parses `HOST:PORT`; an IPv6 address has brackets.
     init(_ text: String) throws {
         let text = text.trimmingWhitespace
+        guard !text.contains("@") else { throw ValidationError("HOST:PORT cannot have a user or a password.") }
         let colon = text.lastIndex(of: ":") ?? text.endIndex
         let name = text[..<colon]
         let isBracketed = name.hasPrefix("[") && name.hasSuffix("]")

@@ -74,6 +74,7 @@ struct ReplayTransport: ParsableArguments {
         var sink = HTTPSink(try postAddress(post))
         (sink.epoch, sink.values, sink.headersPath, sink.path) = (epoch, values.form, headers, path)
         sink.tls = HTTPClientTLS(authorityPath: authority, certificatePath: certificate, privateKeyPath: key)
+        sink.tls.settings = .init(prefix: "--")
         let variable = TextFile(System.variable(Self.headersVariable) ?? "")
         sink.headers = try HTTPHeader.parse(variable, from: "the variable \(Self.headersVariable)")
         return sink

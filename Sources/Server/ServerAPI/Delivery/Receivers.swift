@@ -1,3 +1,4 @@
+private import Bytes
 package import HTTPTransport
 package import Holdfast
 private import Platform
@@ -9,11 +10,13 @@ package struct Receiver: Sendable, Equatable {
     package var headers: [String: String] = [:]
     /// A file with more headers, which is read for each request.
     package var headersPath: String?
+    package var headersSetting = FileSetting("--region-headers")
     package var tls = HTTPClientTLS()
-    /// What messages about this receiver must not show.
-    package var concealment = Concealment()
 
-    package init(_ address: HTTPAddress) { self.address = address }
+    package init(_ address: HTTPAddress) {
+        self.address = address
+        tls.settings = .init(prefix: "--region-")
+    }
 
     /// Returns a sink whose requests carry the epoch of `target`, the node's name and the queues of `path`.
     func sink(from target: any ControlTarget, member: String, _ path: DeliveryPath) -> HTTPSink {
@@ -25,7 +28,7 @@ package struct Receiver: Sendable, Equatable {
 
     private var sink: HTTPSink {
         var sink = HTTPSink(address)
-        (sink.headers, sink.headersPath, sink.tls) = (headers, headersPath, tls)
+        (sink.headers, sink.headersPath, sink.headersSetting, sink.tls) = (headers, headersPath, headersSetting, tls)
         return sink
     }
 
@@ -42,5 +45,17 @@ package final class Receivers: Sendable {
     package var current: [RegionID: Receiver] {
         get { all.withLock { $0 } }
         set { all.withLock { $0 = newValue } }
+    }
+
+    /// A digest of each region's URL, by which the replicas compare them.
+    ///
+    /// It omits the user and the password, and is too short to identify a secret in the path or the query.
+    package var digests: [String: UInt32] {
+        Dictionary(
+            uniqueKeysWithValues: current.map { region, receiver in
+                let text = Array(HTTPAddress.withoutUser(receiver.address.text).utf8)
+                return (region.rawValue, UInt32(truncatingIfNeeded: XXH3.hash128(text.span).low))
+            }
+        )
     }
 }

@@ -81,10 +81,9 @@ package struct RegionReplays: Sendable {
             member: member,
             DeliveryPath().appending(region, of: target.store.storeID)
         )
-        let concealed = ConcealedTarget(target: sink, concealment: receiver.concealment)
         let service = ReplayService(
             target,
-            targets: [region: deliveries.watching(concealed, target.store)],
+            targets: [region: deliveries.watching(sink, target.store)],
             graceMilliseconds: Shutdown.graceMilliseconds
         )
         do {

@@ -1,4 +1,4 @@
-private import Platform
+package import Platform
 
 /// A small hand-edited text file, such as a file of headers, tokens or certificates.
 ///
@@ -22,18 +22,16 @@ package struct TextFile: Sendable, Hashable {
     package let text: String
 
     /// Reads the file at `path`, which must be a regular one so that it can be read again.
-    package init(reading path: String) throws(Fault) {
-        let name = "The file '\(printable(path))'"
+    package init(reading path: String, of setting: FileSetting) throws(Fault) {
+        var name: String { "The \(setting.file(at: path))" }
         let bytes: [UInt8]
-        do throws(SystemError) {
-            let file = try File(regular: path, 0)
-            bytes = try file.read(atMost: min(Int(try file.size()), Self.bytesMax) + 1)
-        } catch {
+        do throws(SystemError) { bytes = try Self.bytes(at: path) } catch {
             let notRegular: CInt = 22
             guard error.number != notRegular else {
                 throw Fault("\(name) is not a regular file, so it cannot be read again after a change")
             }
-            throw Fault("\(name) cannot be read: \(errorText(error.number))", errorNumber: error.number)
+            let hint = FileSystem.exists(path) ? "" : ". That setting takes the path of a file, and not its content"
+            throw Fault("\(name) cannot be read: \(errorText(error.number))\(hint)", errorNumber: error.number)
         }
         guard bytes.count <= Self.bytesMax else { throw Fault("\(name) is larger than 1 MiB") }
         var decoder = TextDecoder()
@@ -43,6 +41,12 @@ package struct TextFile: Sendable, Hashable {
         } catch {
             throw Fault("\(name) is \(error.what), not plain text")
         }
+    }
+
+    /// The raw content of a regular file, up to one byte more than the limit.
+    package static func bytes(at path: String) throws(SystemError) -> [UInt8] {
+        let file = try File(regular: path, 0)
+        return try file.read(atMost: min(Int(try file.size()), bytesMax) + 1)
     }
 
     /// Normalises text that does not come from a file, such as the value of an environment variable.

@@ -2,6 +2,21 @@ package import ArgumentParser
 private import TextFormats
 
 extension ParsableCommand {
+    /// Parses the arguments of a program, with the checks that the parser lacks.
+    package static func checkedCommand(in arguments: [String]) throws -> any ParsableCommand {
+        // The parser would take a PEM text for an option, and quote it in its error.
+        for (option, word) in zip([""] + arguments, arguments.prefix { $0 != "--" }) where word.hasPrefix("-----") {
+            let place = option.wholeMatch(of: #/--[a-z-]+/#) == nil ? "An argument" : "The value of \(option)"
+            throw ValidationError(
+                "\(place) looks like the content of a PEM file. Give the file's path, or use --OPTION=VALUE for a value "
+                    + "that begins with dashes."
+            )
+        }
+        let command = try parseAsRoot(arguments)
+        try command.checkRepeatedOptions(in: arguments)
+        return command
+    }
+
     /// Throws if a single-value option is repeated with different values, of which the parser would keep only the last.
     ///
     /// `arguments`: The command line from which this command was parsed.
