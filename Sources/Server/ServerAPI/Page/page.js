@@ -166,7 +166,15 @@ async function refresh() {
 
 byID("login").onsubmit = (event) => {
   event.preventDefault();
-  sessionStorage.setItem("token", byID("token").value.trim());
+  const [field, token] = [byID("token"), byID("token").value.trim()];
+  // fetch() would throw for such a header, which looks like a node that does not respond.
+  if (/[^ -~]/.test(token)) {
+    field.setCustomValidity("A token has only ASCII characters. Remove any typographic quotes.");
+    field.reportValidity();
+    return;
+  }
+  sessionStorage.setItem("token", token);
   refresh();
 };
+byID("token").oninput = (event) => event.target.setCustomValidity("");
 refresh();
