@@ -56,7 +56,9 @@ final class LoopDetector: Sendable {
         guard isMoved else { return }
         throw Self.refusal(
             "This node's queue of '\(region)' has had these writes, and a move has taken them or is unfinished, so the "
-                + "sender may have the last copy. Deliver them elsewhere, or return them by a move with --as-new"
+                + "sender may have the last copy. \(receipt.accepted) other writes of this request were queued here, "
+                + "and would be ignored if they came again. Deliver the rest elsewhere, or return them by a move with "
+                + "--as-new"
         )
     }
 
@@ -91,6 +93,6 @@ final class LoopDetector: Sendable {
     }
 
     private static func refusal(_ cause: String) -> BadRequest {
-        BadRequest("\(cause). They stay queued at the sender.", 508, DeliveryPath.loopCode)
+        BadRequest("\(cause). The writes stay queued at the sender.", 508, DeliveryPath.loopCode)
     }
 }
