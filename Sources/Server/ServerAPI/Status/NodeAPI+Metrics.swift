@@ -12,8 +12,9 @@ extension NodeAPI {
     /// Returns all metrics; only with `namesRows` do labels contain the application's table names and primary keys.
     func metrics(namesRows: Bool) async throws -> String {
         var exposition = Exposition()
+        async let queues = observer.metrics()
         let facts = try await observer.facts()
-        let (view, stored, server) = (facts.view, facts.metrics, facts.server)
+        let (view, stored, server) = (facts.view, try await queues, facts.server)
         let progress = await backend.replicated?.progress(within: Self.logMilliseconds)
         let failure = progress == nil ? nil : await backend.replicated?.writeFailure(within: Self.logMilliseconds)
         backend.replicated?.add(to: &exposition, progress, takesWrites: progress != nil && failure == nil)

@@ -5,13 +5,12 @@ internal import RaftApply
 private import Synchronization
 internal import TextFormats
 
-/// Everything in the status and the metrics that comes from the node's files.
+/// Everything in the status that comes from the node's files.
 struct StoreFacts: Sendable {
     var view: ReplicaView
     var server: ServerState
     var refusal: HoldfastError?
     var space: (free: UInt64, total: UInt64)?
-    var metrics: QueueMetrics?
     /// How close the total limit is to rejecting writes.
     var totalLimitUse: Double?
     /// For each region whose dead letters exceed a limit, a sentence that says so.
@@ -25,10 +24,9 @@ struct StoreFacts: Sendable {
         (refusal, space) = (await backend.refusal(), try? FileSystem.space(at: backend.path))
         guard let store = backend.target?.store else { return }
         totalLimitUse = try await store.totalLimits().pressure(on: view.queues)
-        let (metrics, wal, comparison) = try await store.read { (view) throws(HoldfastError) in
-            (try QueueMetrics(view), try view.wal(), try view.superblock.comparisonReport())
+        let (wal, comparison) = try await store.read { (view) throws(HoldfastError) in
+            (try view.wal(), try view.superblock.comparisonReport())
         }
-        self.metrics = metrics
         // A damaged dead letter must not take the whole status with it.
         excessiveDeadLetters =
             (try? await store.read { (view) throws(HoldfastError) in try view.excessiveDeadLetters() }) ?? [:]
@@ -59,6 +57,7 @@ final class StoreObserver: Sendable {
     private let defects: DiskReader<HoldfastError?>
     private let refusals: DiskReader<HoldfastError?>
     private let allFacts: DiskReader<Result<StoreFacts, any Error>>
+    private let queueMetrics: DiskReader<Result<QueueMetrics?, any Error>>
     private let isBlocked = Atomic(false)
 
     init(_ backend: any Backend, server: @escaping @Sendable () -> ServerState) {
@@ -67,6 +66,14 @@ final class StoreObserver: Sendable {
         refusals = DiskReader(backend, timeoutMilliseconds: Self.probeMilliseconds) { await backend.refusal() }
         allFacts = DiskReader(backend, timeoutMilliseconds: 2000) {
             do { return .success(try await StoreFacts(backend, server())) } catch { return .failure(error) }
+        }
+        queueMetrics = DiskReader(backend, timeoutMilliseconds: 2000) {
+            do {
+                let store = backend.target?.store
+                return .success(try await store?.read { (view) throws(HoldfastError) in try QueueMetrics(view) })
+            } catch {
+                return .failure(error)
+            }
         }
     }
 
@@ -90,6 +97,11 @@ final class StoreObserver: Sendable {
             try await Task.sleep(for: .milliseconds(100))
         }
     }
+
+    /// The metrics of the queues, or the last known ones while the disk does not respond; nil without a store.
+    ///
+    /// They are not part of the facts, because they need a scan of the table `lost`.
+    func metrics() async throws -> QueueMetrics? { try await queueMetrics.value()?.get() }
 
     var delay: DiskDelay { backend.target?.store.disk.delay ?? DiskDelay() }
 
