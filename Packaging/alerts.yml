@@ -127,7 +127,7 @@ groups:
           page: Runbook.md#the-disk-hangs-or-is-slow
 
       - alert: HoldfastNeedsOperator
-        expr: max by (job, kind) (holdfast_problems{kind=~"starting|noDeployment|awaitsPrimary|needsSnapshot|replicaUnreachable|noAddress|database|exposed"}) > 0
+        expr: max by (job, kind) (holdfast_problems{kind=~"starting|noDeployment|awaitsPrimary|needsSnapshot|replicaUnreachable|urlsDiffer|noAddress|database|exposed"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -157,7 +157,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A member of etcd does not serve the replicas of {{ $labels.job }}."
+          summary: "A member of etcd does not serve the replicas of {{ $labels.job }}, or has a slow disk."
           page: Runbook.md#etcd-is-unreachable
 
       - alert: HoldfastEtcdNearlyFull
@@ -185,7 +185,7 @@ groups:
           page: Runbook.md#no-replica-is-the-leader
 
       - alert: HoldfastReplicaAway
-        expr: max by (job, member) (holdfast_replica_silent_seconds) > 60
+        expr: max by (job, member) (holdfast_replica_silent_seconds unless on (job, instance) holdfast_log_reachable == 0) > 60
         for: 1m
         labels: {severity: warning}
         annotations:

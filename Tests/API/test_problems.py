@@ -159,6 +159,17 @@ class ProblemTest(RestoringTest):
         for method, path in ("POST", "/heartbeat?region=us"), ("GET", "/state"), ("POST", "/pause?region=eu"):
             self.assertIn("The disk of replica 'r2' has stalled", other.ask(method, path).text)
 
+    def test_replicas_with_different_urls(self) -> None:
+        url, config = self.receiver().url, pathlib.Path("regions.toml")
+        config.write_text(f'[regions.eu]\nurl = "{url}?secret"\n')
+        node = self.replica("--deployment", "us,eu", "--region", f"eu={url}")
+        other = self.replica("--config", config, name="r2")
+        self.reported(node, "urlsDiffer")
+        stored = subprocess.check_output(["etcdctl", "--endpoints", self.etcd, "get", "holdfast/node/", "--prefix"])
+        self.assertNotIn("secret", stored.decode() + node.get("/overview").text + other.get("/overview").text)
+        config.write_text(f'[regions.eu]\nurl = "{url.replace("//", "//r2:password@")}"\n')
+        until(lambda: "urlsDiffer" not in shown(node) | shown(other), pause=0.1)
+
     def test_a_dead_replica_a_full_etcd_and_an_outage(self) -> None:
         with mock.patch.dict(os.environ, ETCD_QUOTA_BACKEND_BYTES=str(8 << 20)):
             node, other = self.replica(), self.replica(name="r2")
@@ -176,6 +187,8 @@ class ProblemTest(RestoringTest):
         self.assertIn("The state of replica r2 is unknown", node.get("/overview").text)
         until(lambda: b"space" in subprocess.run(put, input=b"x" * 500_000, capture_output=True, check=False).stderr)
         self.reported(node, "logRejectsWrites", 75)
+        until(lambda: node.get("/status").json["replicas"][0]["silentMs"] > 10_000, pause=0.5)
+        self.assertEqual(re.findall(r"[Rr]eplica (r\d) (?:has not reported|is unknown)", node.problems()), ["r2"])
         with self.etcd_outage():
             shutil.rmtree(other.directory)
             other.launch()

@@ -5,7 +5,7 @@
 package enum ProblemKind: String, CaseIterable, Sendable {
     // The replicas and their log.
     case logUnreachable, logRejectsWrites, etcdMember, etcdQuota
-    case noLeader, replicaSilent, replicaUnreachable, needsSnapshot, clock
+    case noLeader, replicaSilent, replicaUnreachable, needsSnapshot, clock, urlsDiffer
     // The deployment.
     case noDeployment, declaration, awaitsPrimary, totalLimit
     // The node.

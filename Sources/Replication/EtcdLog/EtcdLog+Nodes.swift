@@ -11,8 +11,11 @@ package struct NodeRecord: Codable, Sendable, Hashable {
     package var address: String
     /// The ID of a later process that tried to register under the same replica name, and must therefore exit.
     package var refused: String?
+    /// A digest of each region's URL; nil if the process runs a release that does not register them.
+    package var receivers: [String: UInt32]?
 
-    package init(process: String, address: String, refused: String? = nil) {
+    package init(process: String, address: String, refused: String?, receivers: [String: UInt32]) {
+        self.receivers = receivers
         self.process = process
         self.address = address
         self.refused = refused

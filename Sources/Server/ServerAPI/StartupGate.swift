@@ -21,7 +21,7 @@ package final class StartupGate: Sendable {
     private let name: String
     private let opened = Lock<Opened?>(nil)
     private let outage = Lock<(waitsForLog: Bool, reader: NodeAPI?)>((false, nil))
-    private let logFailure = Lock("etcd is not responding.")
+    private let logFailure = Lock(LogServer.silence)
 
     package init(_ name: String) { self.name = name }
 

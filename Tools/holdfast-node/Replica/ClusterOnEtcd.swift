@@ -11,7 +11,7 @@ struct ClusterOnEtcd: Cluster {
     let log: EtcdLog
     let snapshots: HTTPSnapshots
     let client: ReplicaClient
-    let space: EtcdSpace
+    let metrics: EtcdMetrics
 
     var place: (endpoints: [String], prefix: String) { log.place }
 
@@ -23,7 +23,8 @@ struct ClusterOnEtcd: Cluster {
                 endpoint: endpoint,
                 failingMs: outage?.milliseconds ?? 0,
                 failure: outage?.cause,
-                space: space[endpoint]
+                space: metrics[endpoint].space,
+                syncMs: metrics[endpoint].syncMilliseconds
             )
         }
     }
@@ -31,7 +32,7 @@ struct ClusterOnEtcd: Cluster {
     func monitorLog() async {
         await withDiscardingTaskGroup { group in
             group.addTask { await log.monitorMembers() }
-            for (endpoint, _) in log.memberHealth { group.addTask { await space.follow(endpoint) } }
+            for (endpoint, _) in log.memberHealth { group.addTask { await metrics.follow(endpoint) } }
         }
     }
 
@@ -39,7 +40,9 @@ struct ClusterOnEtcd: Cluster {
 
     func leader() async throws(HoldfastError) -> String? { try await log.leader() }
 
-    func address(of member: String) async throws(HoldfastError) -> String? { try await log.node(member)?.address }
+    func registration(of member: String) async throws(HoldfastError) -> Registration? {
+        try await log.node(member).map { ($0.address, $0.receivers) }
+    }
 
     func checkWrites() async throws(HoldfastError) { try await log.checkWrites() }
 

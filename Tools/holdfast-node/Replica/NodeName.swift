@@ -3,6 +3,7 @@ import EtcdLog
 import Holdfast
 import Logging
 import RaftApply
+import ServerAPI
 
 /// Ensures that only one process uses a replica's name.
 ///
@@ -14,10 +15,11 @@ struct NodeName: Sendable {
     let name: String
     /// The address of this process's HTTP API.
     let address: String
+    let receivers: Receivers
     let pollIntervalMilliseconds: Int64
     private let process = String(UInt64.random(in: 0...(.max)), radix: 16)
 
-    /// Holds the name until the task is cancelled.
+    /// Holds the name, and keeps its record up to date, until the task is cancelled.
     ///
     /// - Throws: ``HoldfastError`` with `inUse` if another process has it.
     func keep() async throws {
@@ -26,13 +28,17 @@ struct NodeName: Sendable {
             do throws(HoldfastError) {
                 let present = try await log.node(name)
                 if let present, present.refused == process { throw taken(by: present) }
-                if present?.process != process {
+                let digests = receivers.digests
+                if let present, present.process == process {
+                    isKept = true
+                    var own = present
+                    own.receivers = digests
+                    if own != present { _ = try await log.setNode(name, to: own, from: present) }
+                } else {
                     // The previous holder may have exited, so claim the name. If it is alive, it takes the name back.
                     let refused = isKept ? present?.process : nil
-                    let own = NodeRecord(process: process, address: address, refused: refused)
+                    let own = NodeRecord(process: process, address: address, refused: refused, receivers: digests)
                     isKept = try await log.setNode(name, to: own, from: present) || isKept
-                } else {
-                    isKept = true
                 }
             } catch {
                 guard error.code == .logUnavailable || error.code == .outcomeUnknown else { throw error }

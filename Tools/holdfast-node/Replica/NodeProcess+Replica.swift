@@ -38,7 +38,7 @@ extension NodeProcess {
             log: log,
             snapshots: HTTPSnapshots(directory: directory + "/snapshots", base: endpoint.base, client),
             client: client,
-            space: EtcdSpace(tls: configuration.tls, on: diagnosticLoop)
+            metrics: EtcdMetrics(tls: configuration.tls, on: diagnosticLoop)
         )
         try await closing(log.close) {
             let replica = retention.replica(name, logger, executor)
@@ -68,6 +68,7 @@ extension NodeProcess {
             log: log,
             name: name,
             address: endpoint.base,
+            receivers: deliveries.receivers,
             pollIntervalMilliseconds: options.maintenanceMilliseconds
         )
         logger.notice(

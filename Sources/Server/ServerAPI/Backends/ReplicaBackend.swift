@@ -4,6 +4,9 @@ package import Platform
 package import RaftApply
 package import TextFormats
 
+/// The URL of a replica's HTTP API, and its ``Receivers/digests``, which earlier releases do not register.
+package typealias Registration = (address: String, receivers: [String: UInt32]?)
+
 /// A replica's access to the replicated log and to the other replicas.
 package protocol Cluster: Sendable {
     /// The addresses of the etcd servers that store the replicated log, and the prefix of the log's keys in etcd.
@@ -20,8 +23,8 @@ package protocol Cluster: Sendable {
     func lastIndex() async throws(HoldfastError) -> UInt64
     /// The name of the leader; nil while there is none.
     func leader() async throws(HoldfastError) -> String?
-    /// The URL of a replica's HTTP API; nil if it has not registered one.
-    func address(of member: String) async throws(HoldfastError) -> String?
+    /// What the process of a replica has registered; nil if it has not yet.
+    func registration(of member: String) async throws(HoldfastError) -> Registration?
     /// Throws if the log is not accepting writes.
     func checkWrites() async throws(HoldfastError)
     /// Sends a `GET` to another replica, and returns the body of its response, whatever the status.
@@ -104,5 +107,5 @@ package struct ReplicaBackend: Backend {
     }
 
     /// Why a request to the log has just failed or timed out, as sentences.
-    var logFailure: String { cluster.outage?.advice ?? "etcd is not responding." }
+    var logFailure: String { cluster.outage?.advice ?? LogServer.silence }
 }

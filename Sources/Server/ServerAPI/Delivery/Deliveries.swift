@@ -45,7 +45,7 @@ package final class Deliveries: Sendable {
 
     private let regions = Lock<[RegionID: Region]>([:])
     /// The regions to which this process delivers, if it is a local node or the leader.
-    let receivers: Receivers
+    package let receivers: Receivers
     private let logger: Logger
     private static let logEveryMilliseconds: Int64 = 60_000
 

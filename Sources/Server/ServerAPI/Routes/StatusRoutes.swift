@@ -100,7 +100,7 @@ extension Route {
         "log?": [
             "endpoints": .list(.text), "prefix": .text, "failure?": .text, "writeFailure?": .text,
             "members": .list([
-                "endpoint": .text, "failingMs": .integer, "failure?": .text,
+                "endpoint": .text, "failingMs": .integer, "failure?": .text, "syncMs?": .integer,
                 "space?": ["sizeBytes": .count, "usedBytes": .count, "quotaBytes": .count],
             ]),
         ],
@@ -110,7 +110,7 @@ extension Route {
             "member": .text, "address?": .text, "syncedIndex": .count, "lag": .count, "silentMs": .integer,
             "disk?": ["freeBytes": .count, "totalBytes": .count, "reserveBytes": .count, "isWaiting": .flag],
             "isObserved": .flag, "pendingMs?": .integer, "diskDelay?": diskDelay, "clockErrorMs?": .integer,
-            "snapshotFailure?": .text,
+            "snapshotFailure?": .text, "otherUrls?": .list(.region),
             "contact?": ["failure?": .text, "failures": .count, "obstacle?": .text],
         ]),
         "disk?": ["freeBytes": .count, "totalBytes": .count], "diskDelay": diskDelay,

@@ -8,6 +8,8 @@ struct ClusterProgress: Sendable {
         var report: MemberReport
         /// The address of its HTTP API; nil if the replica has not registered one.
         var address: String?
+        /// The digests of its regions' URLs; nil if they are not known.
+        var receivers: [String: UInt32]?
         /// The number of log entries by which this replica's synced state is behind the most advanced replica's.
         var lag: UInt64
         /// For how long the replica has not reported.
@@ -31,11 +33,11 @@ struct ClusterProgress: Sendable {
     init(_ replica: Replica, _ cluster: any Cluster) async throws {
         async let (name, last) = (cluster.leader(), cluster.lastIndex())
         let table = try await replica.readMembers()
-        let addresses = try await withThrowingTaskGroup(of: (String, String?).self) { group in
+        let registered = try await withThrowingTaskGroup(of: (String, Registration?).self) { group in
             for member in table.members.map(\.report.member) {
-                group.addTask { (member, try await cluster.address(of: member)) }
+                group.addTask { (member, try await cluster.registration(of: member)) }
             }
-            return try await group.reduce(into: [String: String]()) { $0[$1.0] = $1.1 }
+            return try await group.reduce(into: [String: Registration]()) { $0[$1.0] = $1.1 }
         }
         (leader, lastIndex) = try await (name, last)
         // Compare with the most advanced replica, and not with the log's end: reports are up to a second old, so every
@@ -45,7 +47,8 @@ struct ClusterProgress: Sendable {
             members.append(
                 Member(
                     report: member.report,
-                    address: addresses[member.report.member],
+                    address: registered[member.report.member]?.address,
+                    receivers: registered[member.report.member]?.receivers,
                     lag: furthest - member.report.syncedIndex,
                     silentMilliseconds: member.silentMilliseconds,
                     isObserved: member.isObserved,
@@ -58,8 +61,13 @@ struct ClusterProgress: Sendable {
 }
 
 extension ClusterProgress.Member {
-    /// The replica's row in the status; `contact` is the result of this node's last request to it.
-    func json(_ contact: ReplicaContacts.Contact?) -> JSON {
+    /// The replica's row in the status.
+    ///
+    /// `contact` is the result of this node's last request to it, and `own` has the digests of this node's URLs.
+    func json(_ contact: ReplicaContacts.Contact?, receivers own: [String: UInt32]?) -> JSON {
+        let otherURLs = receivers.flatMap { theirs in
+            own.map { own in Set(own.keys).union(theirs.keys).filter { own[$0] != theirs[$0] }.sorted() }
+        }
         let contact = contact.map { contact -> JSONFields in
             ["failure": contact.failure, "failures": contact.failuresWhileRunning, "obstacle": contact.obstacle]
         }
@@ -69,6 +77,7 @@ extension ClusterProgress.Member {
             "disk": (report.space?.members.json).json, "diskDelay": report.health?.disk.members,
             "clockErrorMs": clockErrorMilliseconds, "snapshotFailure": report.health?.snapshotFailure,
             "contact": contact, "isObserved": isObserved, "pendingMs": report.health?.pendingMs,
+            "otherUrls": otherURLs,
         ]
         return members.json
     }

@@ -36,6 +36,8 @@ package struct ClusterStatus: Decodable {
         var contact: Contact?
         /// False if `silentMs` comes from the timestamp of a report that the queried node found when it started.
         var isObserved: Bool?
+        /// The regions for which it has another URL than the queried node.
+        var otherUrls: [String]?
     }
 
     /// The result of the queried node's last request to a replica; see ``ReplicaContacts``.

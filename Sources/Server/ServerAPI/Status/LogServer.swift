@@ -23,15 +23,21 @@ package struct LogServer: Sendable, Decodable {
     var failure: String?
     /// Nil if the member's metrics cannot be read, as through a gRPC proxy.
     var space: Space?
+    /// The recent mean duration of a sync of its disk; nil if that is not known.
+    var syncMs: Int64?
 
-    package init(endpoint: String, failingMs: Int64, failure: String?, space: Space?) {
-        (self.endpoint, self.failingMs, self.failure, self.space) = (endpoint, failingMs, failure, space)
+    /// What is said of etcd if the cause of a failure is not known.
+    static let silence = "etcd is not responding."
+
+    package init(endpoint: String, failingMs: Int64, failure: String?, space: Space?, syncMs: Int64?) {
+        (self.endpoint, self.failingMs, self.failure) = (endpoint, failingMs, failure)
+        (self.space, self.syncMs) = (space, syncMs)
     }
 
     var members: JSONFields {
         let space = space.map {
             ["sizeBytes": $0.sizeBytes, "usedBytes": $0.usedBytes, "quotaBytes": $0.quotaBytes] as JSONFields
         }
-        return ["endpoint": endpoint, "failingMs": failingMs, "failure": failure, "space": space]
+        return ["endpoint": endpoint, "failingMs": failingMs, "failure": failure, "space": space, "syncMs": syncMs]
     }
 }

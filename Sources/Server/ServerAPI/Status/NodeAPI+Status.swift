@@ -8,7 +8,7 @@ extension NodeAPI {
     /// The timeouts for reading the replicas' progress from etcd, and the delivery results from the leader.
     private static let (logMilliseconds, leaderMilliseconds): (Int64, Int64) = (2000, 2000)
 
-    /// Returns the status, and the facts about the store from which it was built.
+    /// Returns the status, together with the data from the store, so that a caller need not read that again.
     func status() async throws -> (json: JSON, facts: StoreFacts) {
         let progress = await backend.replicated?.progress(within: Self.logMilliseconds)
         let facts = try await observer.facts()
@@ -36,7 +36,8 @@ extension NodeAPI {
             ["path": path, "validMs": end * 1000 - System.wallMilliseconds]
         }
         let disk = facts.space.map { ["freeBytes": $0.free, "totalBytes": $0.total] as JSONFields }
-        let replicas = progress?.members.map { $0.json(contacts.all[$0.report.member]) }
+        let receivers = progress?.members.first { $0.report.member == backend.name }?.receivers
+        let replicas = progress?.members.map { $0.json(contacts.all[$0.report.member], receivers: receivers) }
         let machine = view.machine
         let members: JSONFields = [
             "member": backend.name, "appliedIndex": view.index, "lastIndex": lastIndex.json, "log": log,

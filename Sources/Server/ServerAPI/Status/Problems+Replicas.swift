@@ -1,10 +1,11 @@
 internal import Holdfast
+private import RaftApply
 internal import TextFormats
 
 /// The problems of etcd and of the replicas.
 extension ClusterStatus {
-    /// A replica or a member of etcd is reported once it has been silent for this long.
-    private static let silentMilliseconds: Int64 = 10_000
+    /// A member of etcd is reported if a sync of its disk takes this long on average.
+    private static let syncMillisecondsMax: Int64 = 200
     /// A wall clock is reported from this error on.
     ///
     /// The estimate can be off by the interval between two reports.
@@ -24,7 +25,7 @@ extension ClusterStatus {
         Problem(
             .logUnreachable,
             text: """
-                \(member) cannot use the log. \(log?.failure ?? "etcd is not responding.") Meanwhile, \(member) \
+                \(member) cannot use the log. \(log?.failure ?? LogServer.silence) Meanwhile, \(member) \
                 rejects changes and delivers no queue, and this status is the last that it saw.
                 """,
             next: "\(etcdctl) endpoint status -w table"
@@ -33,7 +34,7 @@ extension ClusterStatus {
 
     var logProblems: [Problem] {
         let members = log?.members ?? []
-        let failing = members.filter { $0.failingMs >= Self.silentMilliseconds }.map { server in
+        let failing = members.filter { $0.failingMs >= MemberTable.silentMillisecondsMax }.map { server in
             Problem(
                 .etcdMember,
                 text: """
@@ -44,6 +45,19 @@ extension ClusterStatus {
             )
         }
         return [log?.writeFailure.map(writes) ?? quota(members)].compactMap(\.self) + failing
+            + members.compactMap(slowDisk)
+    }
+
+    private func slowDisk(_ server: LogServer) -> Problem? {
+        guard let sync = server.syncMs, sync >= Self.syncMillisecondsMax else { return nil }
+        return Problem(
+            .etcdMember,
+            text: """
+                The disk of the etcd member \(server.endpoint) needs \(duration(sync)) for each sync. The replicas use a \
+                faster member if there is one. All changes are slow if that member leads etcd, or a majority needs it.
+                """,
+            advice: "check that disk; if the member is etcd's leader, run 'etcdctl move-leader'"
+        )
     }
 
     private func writes(_ failure: String) -> Problem {
@@ -94,13 +108,16 @@ extension ClusterStatus {
 
     private func problems(of replica: Replica, _ address: String) -> [Problem] {
         // The rest of a silent replica's report is out of date.
-        guard replica.silentMs <= Self.silentMilliseconds else { return [silent(replica)] }
+        guard replica.silentMs <= MemberTable.silentMillisecondsMax else {
+            // No replica can report while etcd rejects writes, so only a failed request shows that one is down.
+            return log?.writeFailure == nil || replica.contact?.failure != nil ? [silent(replica)] : []
+        }
         let name = "replica \(replica.member)"
         // The queried node reports its own disk from a newer measurement.
         let delay = replica.member == member ? nil : replica.diskDelay
         let problems = [
             replica.disk?.problem(of: name), delay?.problem(of: name), snapshot(replica, address), clock(replica),
-            unreachable(replica),
+            unreachable(replica), otherURLs(replica),
         ]
         return problems.compactMap(\.self)
     }
@@ -147,6 +164,20 @@ extension ClusterStatus {
                 wrong clock could make writes expire early.
                 """,
             advice: "synchronise the clock of that machine; the replica needs no restart"
+        )
+    }
+
+    private func otherURLs(_ replica: Replica) -> Problem? {
+        let names = regions.map(\.region).filter { replica.otherUrls?.contains($0) ?? false }
+        guard !names.isEmpty else { return nil }
+        return Problem(
+            .urlsDiffer,
+            text: """
+                The replicas \(member) and \(replica.member) differ in the URL of \(names.joined(separator: ", ")), or \
+                only one of them has a URL. A change of leader would send the writes elsewhere, or stop their delivery.
+                """,
+            advice: "give all replicas the same --region options or --config file; if \(replica.member) belongs to "
+                + "another environment, stop it, and give it another --prefix and an empty directory"
         )
     }
 

@@ -223,7 +223,7 @@ extension ClusterStatus {
                 \(region.entries) writes for \(region.region) wait, because the \(isLocal ? "node" : "leader") has \
                 no address for this region.
                 """,
-            advice: "start \(nodes) with --region \(region.region)=URL"
+            advice: "start \(nodes) with --region \(region.region)=URL, or add the region to the file of --config"
         )
     }
 

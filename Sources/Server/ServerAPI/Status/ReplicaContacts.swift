@@ -1,3 +1,4 @@
+private import FoundationEssentials
 internal import Platform
 internal import RaftApply
 internal import TextFormats
@@ -58,6 +59,5 @@ final class ReplicaContacts: Sendable {
 
 /// Whether the host of a URL is `0.0.0.0` or `::`, which on every machine leads to that machine itself.
 package func isWildcard(url: String) -> Bool {
-    let authority = url.split(separator: "/").dropFirst().first ?? ""
-    return authority.hasPrefix("0.0.0.0:") || authority == "0.0.0.0" || authority.hasPrefix("[::]")
+    ["0.0.0.0", "::"].contains(URL(string: url)?.host() ?? "")
 }
