@@ -30,6 +30,8 @@ class Fault(NamedTuple):
     # The kinds of problems that may blame the victim, and a pattern for the cause that one of them must state.
     kinds: str
     words: str
+    # Whether an operation of the victim's disk never returns.
+    hangs: bool = False
 
 
 def cut_off_from_etcd(victim: Machine, etcd: list[EtcdMachine]) -> None:
@@ -41,8 +43,8 @@ STALLED = "diskStalled replicaSilent"
 AWAY = "replicaSilent replicaUnreachable"
 DISK_FAULTS = {
     "slow disk": Fault(lambda victim, _: victim.sickness.set(sync_milliseconds=2000), "diskStalled", "is slow"),
-    "hung disk": Fault(lambda victim, _: victim.sickness.set(sync_milliseconds=-1), "diskStalled", "has stalled"),
-    "lost disk": Fault(lambda victim, _: victim.sickness.set(lost=victim.disk), STALLED, "has stalled"),
+    "hung disk": Fault(lambda victim, _: victim.sickness.set(sync_milliseconds=-1), "diskStalled", "has stalled", True),
+    "lost disk": Fault(lambda victim, _: victim.sickness.set(lost=victim.disk), STALLED, "has stalled", True),
     "full disk": Fault(lambda victim, _: victim.fill_disk(), "diskLow diskFull", "has 0 MiB"),
 }
 REPLICA_FAULTS = DISK_FAULTS | {
@@ -234,7 +236,7 @@ def play_on_local_node(network: Network, fault: Fault, deadline_seconds: float) 
         assert time.monotonic() - began < deadline_seconds, f"The status does not name the fault alone: {found}"
     times = {"named": time.monotonic() - began}
     assert any(re.search(fault.words, text) for _, text in doctor(node))
-    if fault.words == "has stalled":
+    if fault.hangs:
         # Requests must not pile up behind the one that hangs.
         until(lambda: is_refused(node))
         assert node.ask("GET", "/ready").json["reason"] == "stalled"

@@ -120,6 +120,15 @@ def mount_disk(directory: pathlib.Path | str, mebibytes: int) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "none", directory], check=True)
 
 
+def fill_disk(filler: pathlib.Path, leaving: int = 0) -> pathlib.Path:
+    """Writes a file that takes all free space of its disk but `leaving` bytes, and returns its path."""
+    with contextlib.suppress(OSError), open(filler, "wb", buffering=0) as file:
+        while True:
+            file.write(bytes(1 << 16))
+    os.truncate(filler, filler.stat().st_size - leaving)
+    return filler
+
+
 def etcd_command(directory: pathlib.Path, client: str, peer: str, **more: object) -> list[str]:
     """The command of an etcd member with these URLs, which is alone in its cluster unless `more` says otherwise."""
     options = {

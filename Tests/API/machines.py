@@ -3,9 +3,7 @@
 The process must run behind `UNSHARE`. Every address here then exists only in its own namespaces.
 """
 
-import contextlib
 import json
-import os
 import pathlib
 import re
 import signal
@@ -14,7 +12,7 @@ import struct
 import subprocess
 import threading
 
-from harness import ROOT, Node, Sickness, etcd_command, mount_disk, until
+from harness import ROOT, Node, Sickness, etcd_command, fill_disk, mount_disk, until
 
 # The address of the load balancer in the guide. The clients, the receiver and the name server share it.
 OFFICE = "10.0.0.9"
@@ -168,10 +166,7 @@ class NodeMachine(Machine):
         self.node.start()
 
     def fill_disk(self, leaving: int = 0) -> None:
-        with contextlib.suppress(OSError), open(self.disk / "filler", "wb", buffering=0) as file:
-            while True:
-                file.write(bytes(1 << 16))
-        os.truncate(self.disk / "filler", (self.disk / "filler").stat().st_size - leaving)
+        fill_disk(self.disk / "filler", leaving)
 
     def heal(self) -> None:
         self.sickness.set()

@@ -8,7 +8,7 @@ import pathlib
 import random
 import subprocess
 
-from harness import DEPLOYMENT, Node, ProgramTest, Response, free_port, until
+from harness import DEPLOYMENT, Node, ProgramTest, Response, fill_disk, free_port, until
 
 DICE = random.Random(53)
 
@@ -38,12 +38,7 @@ def used_bytes(node: Node) -> int:
 
 
 def fill(node: Node, leaving: int = 0) -> pathlib.Path:
-    filler = files(node) / "filler"
-    with contextlib.suppress(OSError), open(filler, "wb", buffering=0) as file:
-        while True:
-            file.write(bytes(1 << 16))
-    os.truncate(filler, filler.stat().st_size - leaving)
-    return filler
+    return fill_disk(files(node) / "filler", leaving)
 
 
 class ReplicaDiskTest(ProgramTest):
