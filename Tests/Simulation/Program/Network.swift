@@ -4,20 +4,27 @@ import Holdfast
 final class Host: @unchecked Sendable {
     let name: String
     /// The hosts that get no messages from this one; a host is listed once for each fault that cuts the link.
-    fileprivate var unreachable: [Host] = []
+    private var unreachable: [(host: Host, since: Int64)] = []
     /// Whether the engine withholds the log's entries from this host, although it responds to its requests.
     var getsNoEntries = false
 
     init(_ name: String) { self.name = name }
 
-    func reaches(_ other: Host) -> Bool { !unreachable.contains { $0 === other } }
+    func reaches(_ other: Host) -> Bool { !unreachable.contains { $0.host === other } }
     func isConnected(to other: Host) -> Bool { reaches(other) && other.reaches(self) }
+
+    /// Whether another host can still send to this one over TCP, which needs packets in both directions.
+    ///
+    /// An open connection goes on carrying requests for a few seconds, although their responses are lost.
+    fileprivate func accepts(_ other: Host) -> Bool {
+        !unreachable.contains { $0.host === other && now - $0.since > 5000 }
+    }
 
     /// Drops the messages from this host to another one, and returns what repairs the link.
     func cutLink(to other: Host) -> @Sendable () -> Void {
-        unreachable.append(other)
+        unreachable.append((other, now))
         return { [self] in
-            if let place = unreachable.firstIndex(where: { $0 === other }) { unreachable.remove(at: place) }
+            if let place = unreachable.firstIndex(where: { $0.host === other }) { unreachable.remove(at: place) }
         }
     }
 }
@@ -42,7 +49,7 @@ final class Network: @unchecked Sendable {
 
     /// Sends a message, which runs `arrive` at its destination.
     func send(from sender: Endpoint, to receiver: Host, _ arrive: @escaping @Sendable () -> Void) {
-        guard !sender.isDead, sender.host.reaches(receiver) else { return }
+        guard !sender.isDead, sender.host.reaches(receiver), receiver.accepts(sender.host) else { return }
         let chance = isUnreliable ? Int.random(in: 0..<100) : .max
         let (isLost, isLate, isRepeated) = (chance == 0, chance == 1, chance == 2)
         if isLate || isRepeated { after(microseconds: .random(in: 0...20_000_000), arrive) }
