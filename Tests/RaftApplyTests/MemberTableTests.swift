@@ -39,6 +39,16 @@ import Testing
         #expect(table.live.map(\.member) == ["r0", "r1"])
     }
 
+    @Test("the first member to report after an outage is alone only if the others then stay silent") func alone() {
+        var table = Self.table(errors: [0, 0, 0])
+        var reports = table.members.map(\.report)
+        for second in 5...40 as ClosedRange<Int64> {
+            if second > 20 { reports[0] = Self.report("r0", wall: 1000 * second) }
+            table.update(reports, now: 1000 * second)
+            #expect(table.isAlone == (second >= 30))
+        }
+    }
+
     @Test("a report from before the observer's start is as old as its timestamp, until it changes") func restart() {
         var table = MemberTable(ReplicaOptions(name: "r0"))
         let time = Timestamp(milliseconds: 60_000)

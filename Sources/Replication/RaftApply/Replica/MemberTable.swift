@@ -56,6 +56,8 @@ package struct MemberTable: Sendable {
     private(set) var readAt: Int64?
     /// Whether the last read has returned every report that existed then.
     private var wasComplete = false
+    /// For how long the observer's own reports have been arriving on time.
+    private var reportingMilliseconds: Int64 = 0
     private let observer: String
     /// The time within which a working member reports again, with a margin.
     private let roundsMilliseconds: Int64
@@ -93,6 +95,8 @@ package struct MemberTable: Sendable {
                 offsets: member.offsets.suffix(Self.samplesMax - 1) + [offset]
             )
         }
+        let isOwnOnTime = members.contains { $0.report.member == observer && isReporting($0) }
+        reportingMilliseconds = isOwnOnTime ? reportingMilliseconds + passed : 0
         readAt = now
         wasComplete = isComplete
     }
@@ -100,6 +104,14 @@ package struct MemberTable: Sendable {
     /// The reports of the members that are not gone; if three rounds take longer than the limit, those are awaited.
     var live: [MemberReport] {
         members.filter { $0.silentMilliseconds <= max(Self.silentMillisecondsMax, roundsMilliseconds) }.map(\.report)
+    }
+
+    /// Whether the observer is the only running member.
+    ///
+    /// After an outage of the engine, all others seem gone until their first reports arrive. Their silence therefore
+    /// counts only if the observer could report meanwhile.
+    var isAlone: Bool {
+        live.map(\.member) == [observer] && (others.isEmpty || reportingMilliseconds >= Self.silentMillisecondsMax)
     }
 
     /// Whether the member's reports arrive on time.

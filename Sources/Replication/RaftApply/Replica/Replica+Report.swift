@@ -75,7 +75,7 @@ extension Replica {
             condition.table.update(reports, now: now, time: time, isComplete: isComplete)
             condition.noteBacklog(applied: applied, now: now)
             let table = condition.table
-            if isComplete, table.live.map(\.member) == [options.name] { clock.acceptPauses() }
+            if isComplete, table.isAlone { clock.acceptPauses() }
             clock.agree(on: table.agreedOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin))
             admission.withLock { $0.update(table.live) }
             return table
