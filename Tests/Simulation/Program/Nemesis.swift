@@ -52,7 +52,7 @@ final class Nemesis: @unchecked Sendable {
         case .kill, .wipe, .restartAll: try kill(member, fault)
         case .slowDisk, .hungDisk, .frozenDisk, .allDisksSlow: harmDisk(of: member, fault)
         case .fullDisk: fillDisk(of: member)
-        case .wrongClock, .leapingClock, .racingClock: harmClock(member.clock, fault)
+        case .wrongClock, .leapingClock, .racingClock: harmClock(of: member, fault)
         case .failingReceiver, .stalledReceiver: harmReceiver(of: region, fault)
         case .switchover: switchOver(to: choose(cluster.regions).id)
         case .manualFailover: failOver(member, region)
@@ -127,8 +127,11 @@ final class Nemesis: @unchecked Sendable {
         return Injection(heal: heal, refusesWrites: true)
     }
 
-    private func harmClock(_ clock: MachineClock, _ fault: Fault) -> Injection {
+    private func harmClock(of member: Member, _ fault: Fault) -> Injection {
+        let clock = member.clock
         cluster.excuseFurtherLead()
+        // Up to 2 s of a leap count as elapsed time, and only the other members' reports take them back.
+        if fault == .leapingClock, !cluster.hearsAnother(member) { cluster.clockTolerance += 2000 }
         let error: Int64 = choose([20_000, 7_200_000, 31_536_000_000])
         switch fault {
         case .leapingClock: clock.leap(error)
