@@ -85,6 +85,14 @@ import Testing
         #expect(table.agreedOffset(own: 0, votesMin: 1) == 32_000 - 60_000)
     }
 
+    @Test("after an outage of all members, the first two that return agree on the time at once") func outage() {
+        var table = MemberTable(ReplicaOptions(name: "r0"))
+        // The member that has returned first had no majority, so its report still has the log's time before the outage.
+        let (returned, dead) = (Self.report("r1", wall: Self.hour), Self.report("r2", wall: 1000) { $0.at = 1000 })
+        table.update([returned, dead], now: 0, time: Timestamp(milliseconds: Self.hour), isComplete: true)
+        #expect(table.agreedOffset(own: Self.hour, votesMin: 1) == Self.hour)
+    }
+
     @Test("only the wrong clock has an error, also among two", arguments: [2, 3], [hour, -hour])
     func wrongClock(count: Int, error: Int64) {
         for wrong in 0..<count {

@@ -36,6 +36,8 @@ package struct MemberTable: Sendable {
         ///
         /// If the report was there when the observer started, its own timestamp is the only evidence of its age.
         package var isObserved = true
+        /// For how long the observer has had this report, and has advanced the member's clock by its own.
+        fileprivate var extrapolatedMilliseconds: Int64 = 0
         /// For each recent report, the member's wall clock minus the observer's monotonic clock at the first read.
         fileprivate var offsets: [Int64] = []
 
@@ -83,6 +85,7 @@ package struct MemberTable: Sendable {
             var member = members.first { $0.report.member == report.member } ?? Member(report: report)
             if member.report == report, !member.offsets.isEmpty {
                 member.silentMilliseconds += passed
+                member.extrapolatedMilliseconds += passed
                 return member
             }
             // Earlier versions report only the log's time, which follows their wall clock if that is ahead.
@@ -146,9 +149,9 @@ package struct MemberTable: Sendable {
     /// - Returns: Nil if there are fewer members than that.
     func agreedOffset(own: Int64, votesMin: Int) -> Int64? {
         var offsets = [own]
-        for member in others.sorted(by: { $0.silentMilliseconds < $1.silentMilliseconds }) {
+        for member in others.sorted(by: { $0.extrapolatedMilliseconds < $1.extrapolatedMilliseconds }) {
             let offset = member.offsets.last ?? own
-            offsets.append(isReporting(member) ? offset : offsets.reduce(offset, min))
+            offsets.append(member.extrapolatedMilliseconds < roundsMilliseconds ? offset : offsets.reduce(offset, min))
         }
         offsets.sort(by: >)
         return offsets.dropFirst(max(offsets.count / 2 + 1, votesMin) - 1).first
