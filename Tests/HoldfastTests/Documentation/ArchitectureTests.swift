@@ -26,7 +26,7 @@ import Testing
         for name in named { #expect(known.contains(name), "there is no \(name)") }
         // The pictures name files without their ending.
         let pictures = article.components(separatedBy: "```").enumerated().filter { $0.offset % 2 == 1 }.map(\.element)
-        #expect(pictures.count == 2)
+        #expect(pictures.count == 3)
         for picture in pictures {
             let types = picture.matches(of: /\b[A-Z][a-z]+(?:\+?[A-Z][a-z]+)*\b/).map { String($0.output) }
             #expect(types.count > 6)
