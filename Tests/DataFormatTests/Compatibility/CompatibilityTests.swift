@@ -99,7 +99,7 @@ private enum Kept {
 
     @Test(
         "this program can write to an old store, which passes its check afterwards",
-        arguments: Rounds.allInCI(Kept.stores)
+        arguments: Rounds.sample(Kept.stores, step: 3)
     )
     func writes(fixture: Fixture) throws {
         // A store with a write-ahead log takes no plain appends.

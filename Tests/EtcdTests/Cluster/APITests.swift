@@ -4,7 +4,12 @@ import TestSupport
 import Testing
 
 /// Runs the black-box tests in `Tests/API` on the programs of this build.
-@Suite("The node and the tool as processes", .throttled, .timeout(minutes: 20), .integration(needs: "etcd and Python"))
+@Suite(
+    "The node and the tool as processes",
+    .withServers,
+    .timeout(minutes: 20),
+    .integration(needs: "etcd and Python")
+)
 struct APITests {
     private static func modules() throws -> [String] {
         try FileManager.default.contentsOfDirectory(atPath: Tool.source("Tests/API").path).sorted()

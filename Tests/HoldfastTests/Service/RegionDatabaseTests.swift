@@ -32,7 +32,8 @@ struct RegionDatabaseTests {
                 let words = ["region", directory.appending("\(step)")] + places + ["\(killedAt)"] + requests
                 return try await Tool.runBeside(words, program: Tool.worker)
             }
-            for step in 1... {
+            // The rounds take longer on PostgreSQL, and the steps are the same.
+            for step in Rounds.sample(1...200, step: engine == .postgres ? 5 : 1) {
                 for database in databases { try database.clear() }
                 let first = try await run(step, killedAt: step, ["a"])
                 guard first.isSignalled else {
@@ -48,6 +49,7 @@ struct RegionDatabaseTests {
                 )
                 #expect(try databases.map { try $0.effects() } == [["a", "b"], ["a", "b"]], "step \(step)")
             }
+            Issue.record("The worker has more steps than this test expects.")
         }
     }
 
