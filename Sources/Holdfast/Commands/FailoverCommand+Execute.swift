@@ -278,9 +278,9 @@ extension StoreTransaction {
     ) throws(HoldfastError) -> FailoverOutcome {
         guard let failover = core.failover else { preconditionFailure("a store without a deployment has no machine") }
         var pending = try summaries(now: now)
-        if version >= FailoverCommand.stuckVersion, try wal() != nil {
+        if try wal() != nil {
             for region in regions {
-                pending[region]?.isStuck = try queue(region).row.attempts >= WALState.stuckAttempts
+                pending[region]?.isStuck = WALState.isStuck(after: try queue(region).row.attempts, version: version)
             }
         }
         let (outcome, epoch, changesLeases) = try failover.decide { (machine) throws(FailoverError) in

@@ -17,8 +17,7 @@ extension StoreView {
         let version = try commandVersion()
         let pending = queues.mapValues { queue in
             var summary = QueueSummary(queue, now: now)
-            summary.isStuck =
-                hasWAL && version >= FailoverCommand.stuckVersion && queue.attempts >= WALState.stuckAttempts
+            summary.isStuck = hasWAL && WALState.isStuck(after: queue.attempts, version: version)
             return summary.inDeployment(withWAL: hasWAL, isOutvoted: outvoted.contains(queue.region))
         }
         let machine = if let current { current } else { try restoredMachine() }

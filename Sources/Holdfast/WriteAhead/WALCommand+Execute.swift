@@ -217,3 +217,10 @@ extension StoreTransaction {
         return events + promotion.events
     }
 }
+
+extension WALState {
+    /// Whether a region counts as stuck for a failover, in a log with this command version.
+    static func isStuck(after attempts: UInt32, version: UInt32) -> Bool {
+        version >= FailoverCommand.stuckVersion && attempts >= stuckAttempts
+    }
+}
