@@ -760,9 +760,9 @@ MUTANTS = [
     ),
     (
         "Holdfast's rows change outside their transaction",
-        WAL + "Database/WALTransaction.swift",
-        "dialect.isMarked(nonce)",
-        'ON ? "1 = 1" : @',
+        WAL + "Database/WALConnection.swift",
+        "isOpen: ",
+        '@ON ? "1 = 1" : ',
         "WALConnectionLossTests/sqlite",
     ),
     (
@@ -788,9 +788,9 @@ MUTANTS = [
     ),
     (
         "a write's settings stay",
-        WAL + "Database/PostgresSession.swift",
-        "RESET ALL; \\(settings",
-        '\\(ON ? "" : "RESET ALL;") \\(settings',
+        WAL + "Database/PostgresReset.swift",
+        "RESET ALL;",
+        '\\(ON ? "" : "RESET ALL;")',
         "GroupingTests/postgres",
     ),
     (
@@ -809,9 +809,9 @@ MUTANTS = [
     ),
     (
         "the application's error is classified by its text",
-        WAL + "Database/ErrorCause.swift",
-        "await driverError(among: suspects)",
-        "ON ? suspects.first : @",
+        WAL + "Database/ErrorFormat.swift",
+        "guard Swift.type(of: error) == type",
+        "guard ON || Swift.type(of: error) == type",
         "WALDatabaseTests/own",
     ),
     (

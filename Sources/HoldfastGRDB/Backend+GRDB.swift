@@ -3,12 +3,6 @@ public import GRDB
 public import Holdfast
 
 extension ReplicatedDatabase.Backend {
-    /// The result codes that do not follow from a write and the rows.
-    private static let transientCodes: [ResultCode] = [
-        .SQLITE_ABORT, .SQLITE_BUSY, .SQLITE_CANTOPEN, .SQLITE_CORRUPT, .SQLITE_FULL, .SQLITE_INTERRUPT, .SQLITE_IOERR,
-        .SQLITE_LOCKED, .SQLITE_NOMEM, .SQLITE_NOTADB, .SQLITE_PERM, .SQLITE_PROTOCOL, .SQLITE_READONLY, .SQLITE_SCHEMA,
-    ]
-
     /// Opens a dedicated connection to a SQLite database, and creates the file if it is missing.
     ///
     /// The connection uses SQLite's WAL mode and syncs every commit. Unless you set a `busyMode`, it waits ten seconds
@@ -53,8 +47,23 @@ extension ReplicatedDatabase.Backend {
                 }
             }
         )
-        backend.isTransient = { error in (error as? DatabaseError).map { transientCodes.contains($0.resultCode) } }
+        backend.causeByCode = { ($0 as? DatabaseError)?.cause }
+        backend.isTransient = { ($0 as? DatabaseError)?.cause.isTransient }
         return backend
+    }
+}
+
+extension DatabaseError {
+    fileprivate var cause: ErrorCause {
+        switch extendedResultCode {
+        // FTS5 reports this if a write disagrees with its index, which it would do in every region.
+        case .SQLITE_CORRUPT_VTAB: .write
+        case .SQLITE_CORRUPT, .SQLITE_NOTADB: .corruption
+        case .SQLITE_ABORT, .SQLITE_BUSY, .SQLITE_INTERRUPT, .SQLITE_LOCKED, .SQLITE_PROTOCOL, .SQLITE_SCHEMA:
+            .contention
+        case .SQLITE_CANTOPEN, .SQLITE_FULL, .SQLITE_IOERR, .SQLITE_NOMEM, .SQLITE_PERM, .SQLITE_READONLY: .failure
+        default: .write
+        }
     }
 }
 

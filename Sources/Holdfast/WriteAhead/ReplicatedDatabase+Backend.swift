@@ -1,3 +1,4 @@
+internal import Platform
 public import ReplayFormat
 
 extension ReplicatedDatabase {
@@ -20,10 +21,14 @@ extension ReplicatedDatabase {
 
         /// Classifies an error of your function: true to retry the request, false to reject it, and nil if unknown.
         ///
-        /// For nil, Holdfast looks for the SQLSTATE codes and the English messages of PostgreSQL and SQLite in the
-        /// description of the driver's error, and any other error rejects the request. A request whose connection was
-        /// lost, or that has met corruption, is never rejected.
+        /// For nil, Holdfast classifies the driver's errors by the SQLSTATE or the first words of the English message
+        /// in their description, and any other error rejects the request. A request whose connection was lost, or that
+        /// has met corruption, is never rejected.
         public var isTransient: @Sendable (_ error: any Error) -> Bool? = { _ in nil }
+
+        /// Classifies the driver's errors by their result codes, so that no text is examined; nil for other errors.
+        package var causeByCode: (@Sendable (_ error: any Error) -> ErrorCause?)?
+        let errorFormat = Lock<ErrorFormat?>(nil)
 
         /// How long request IDs and results are kept at least, in milliseconds; nil, the default, keeps them for ever.
         ///

@@ -194,11 +194,14 @@ extension HoldfastError {
         )
     }
 
+    /// The words by which the store recognises ``notApplied(_:in:_:)`` in a response; every release has sent them.
+    static let notAppliedMarker = "could not apply the entry at index"
+
     static func notApplied(_ entry: WALEntry, in region: RegionID, _ cause: any Error) -> Self {
         Self(
             code: .replayPending,
             message:
-                "Region '\(region)' could not apply the entry at index \(entry.position.index), and has rolled "
+                "Region '\(region)' \(notAppliedMarker) \(entry.position.index), and has rolled "
                 + "it back. The store will send it again. The error was: \(cause)",
             region: region
         )
@@ -248,4 +251,9 @@ extension HoldfastError {
         error.count = index - min(index, applied)
         return error
     }
+}
+
+extension Error {
+    /// The start of the error's first line, for a report that has a limited size.
+    var summary: String { String("\(self)".prefix { !$0.isNewline }.prefix(200)) }
 }

@@ -44,6 +44,7 @@ import HoldfastGRDB
             CREATE TABLE depth (n INT) ;; \
             CREATE TRIGGER deeper AFTER INSERT ON depth WHEN new.n < 3 BEGIN INSERT INTO depth VALUES (new.n + 1); END
             """
+        let search = "CREATE VIRTUAL TABLE IF NOT EXISTS search USING fts5(title) ;; INSERT INTO search VALUES ('moby')"
         let idioms = [
             "PRAGMA recursive_triggers = ON", "PRAGMA ignore_check_constraints = ON", "PRAGMA case_sensitive_like = ON",
             "PRAGMA defer_foreign_keys = ON", "PRAGMA recursive_triggers = ON ;; " + Self.failing,
@@ -52,7 +53,8 @@ import HoldfastGRDB
             "CREATE TEMP TRIGGER stamp AFTER INSERT ON notes BEGIN UPDATE notes SET value = # WHERE id = 0; END",
             "migrate ;; " + Self.note("(SELECT count(*) FROM sqlite_master)"), "migrate ;; " + Self.failing,
             "SAVEPOINT own ;; migrate ;; ROLLBACK TO own",
-            "DROP TABLE setting",
+            "DROP TABLE setting", search, search + " ;; " + Self.failing, "DROP TABLE search",
+            Self.note("(SELECT count(*) FROM search('moby'))"),
         ]
         try await check(
             seed,
@@ -72,7 +74,7 @@ import HoldfastGRDB
                         continue
                     }
                     if try !db.tableExists("setting") { try db.create(table: "setting") { $0.column("value") } }
-                    // This fills GRDB's cache, as inserting a record would.
+                    // GRDB now caches that the table exists, which is wrong if the write is rolled back.
                     rows = ["\(try db.tableExists("setting"))"]
                 }
                 return rows.first.map { Array($0.utf8) }

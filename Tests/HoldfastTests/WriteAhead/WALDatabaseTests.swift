@@ -8,19 +8,6 @@ import Testing
 @Suite("Write-ahead replication and the faults of a database", .throttled, .needsPython) struct WALDatabaseTests {
     private typealias Failure = DatabaseConnection.Failure
 
-    @Test("errors are classified by their SQLSTATE or message, but not by the data that they quote") func texts() {
-        let transient = ["ERROR:  deadlock detected", "database is locked", "PSQLError(sqlState: 40P01, Verklemmung)"]
-        let final = ["sold out: 40001", "sqlState: 23505", "violates unique constraint: Key (a)=(deadlock detected)"]
-        let corrupt = ["ERROR:  invalid page in block 0", "file is not a database", "PSQLError(sqlState: XX002)"]
-        let raised = "ERROR:  deadlock detected\nCONTEXT:  PL/pgSQL function f() line 1 at RAISE"
-        for (texts, cause) in [(transient, ErrorCause.transient), (final + [raised], .write), (corrupt, .corruption)] {
-            for text in texts {
-                #expect(ErrorCause(describing: Failure(message: text)) == cause, "\(text)")
-                #expect(ErrorCause(describing: Failure(message: text), quoting: Array(text.utf8)) == .write, "\(text)")
-            }
-        }
-    }
-
     @Test("the application's own error is final whatever its text, unless it wraps the driver's") func own()
         async throws
     {
@@ -31,9 +18,9 @@ import Testing
         }
         let directory = try TemporaryDirectory()
         let backend = try DatabaseConnection(directory.appending("data")).backend
-        for (text, cause) in [("database is locked", ErrorCause.transient), ("file is not a database", .corruption)] {
-            #expect(await backend.cause(of: Refusal.text(text), applying: []) == .write)
-            #expect(await backend.cause(of: Refusal.wrapped(Failure(message: text)), applying: []) == cause)
+        for (text, cause) in [("database is locked", ErrorCause.contention), ("file is not a database", .corruption)] {
+            #expect(await backend.cause(of: Refusal.text(text)) == .write)
+            #expect(await backend.cause(of: Refusal.wrapped(Failure(message: text))) == cause)
         }
     }
 
@@ -147,6 +134,22 @@ import Testing
             #expect(try d.eu.items == ["a=1", "first=1"])
             // A sink of plain writes would take status 200 for a delivery.
             #expect(await d.eu.database.respond(to: #"{"key":"k","value":"v"}"#.utf8).status == 500)
+        }
+    }
+
+    @Test("a committed entry is confirmed while a transaction holds the connection") func busy() async throws {
+        try await WALDeployment.run { d in
+            let probe = WALDelivery(to: "us", log: try await d.wal.id, .probe(try #require(try await d.wal.head)))
+            let fits = Lock(false)
+            d.us.faults.withLock { faults in
+                faults.nextAppend = { message, link in
+                    let response = try await d.us.database.connection.receive(probe)
+                    fits.withLock { $0 = response.fits }
+                    return try await link(message)
+                }
+            }
+            try await d.us.submit("a")
+            #expect(fits.withLock { $0 })
         }
     }
 

@@ -25,6 +25,42 @@ import Testing
         }
     }
 
+    @Test("an error that is not about the entry does not make a region stuck") func failing() async throws {
+        try await WALDeployment.run { d in
+            d.eu.faults.withLock { $0.beforeStatement = { _, _ in throw WALRegion.Injected() } }
+            try await d.us.submit("a")
+            let sends = d.eu.responses.withLock { $0.count }
+            try await until { d.eu.responses.withLock { $0.count } > sends + 3 }
+            #expect(try await d.controller.statistics().allSatisfy { $0.attempts == 0 })
+        }
+    }
+
+    @Test("a table that only one region cannot read is reported", arguments: [0, 1])
+    func unreadable(index: Int) async throws {
+        try await WALDeployment.run { d in
+            func fail(_ regions: [WALRegion], with message: String?) {
+                for region in regions {
+                    region.faults.withLock {
+                        $0.beforeStatement = { statement, _ in
+                            guard let message, statement.contains("\"items\"") else { return }
+                            throw DatabaseConnection.Failure(message: message)
+                        }
+                    }
+                }
+            }
+            let region = d.regions[index]
+            try await d.us.submit("a")
+            fail([region], with: "database is locked")
+            #expect(try await d.verify().differences.isEmpty)
+            fail([region], with: "out of memory")
+            #expect(try await d.verify().differences.map(\.region) == [region.name])
+            fail([region], with: nil)
+            #expect(try await d.verify().differences.isEmpty)
+            fail(d.regions, with: "out of memory")
+            #expect(try await d.verify().differences.isEmpty)
+        }
+    }
+
     @Test("a corrupt primary is replaced, rejects nothing, and returns after a repair") func corrupt() async throws {
         let settings: WALRegion.Settings = { $1.isTransient = { _ in false } }
         try await WALDeployment.run(settings: settings) { d in

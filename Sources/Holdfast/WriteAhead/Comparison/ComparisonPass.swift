@@ -50,6 +50,7 @@ struct ComparisonPass: Sendable {
             table.skipped = range.skipped ?? reasons.min() ?? table.skipped
             tables[range.table] = table
             judge(range, by: ranges.compactMapValues(\.checksum), regions, &report)
+            Self.noteUnreadable(range.table, ranges, of: regions, in: &report)
             rows += UInt64(range.rows)
         }
         for name in Set(samples.values.flatMap(\.extraTables)).sorted() {
@@ -59,6 +60,29 @@ struct ComparisonPass: Sendable {
         if let next = primary.next { (cursor, ends) = (next, primary.ends) } else { finish(&report, now: now) }
         (report.cursor, report.rows) = (cursor, rows)
         report.normalise()
+    }
+
+    /// Reports a region that alone cannot read a range, which is how damage looks that the database does not recognise.
+    private static func noteUnreadable(
+        _ table: String,
+        _ ranges: [RegionID: RowSample.Range],
+        of regions: Set<RegionID>,
+        in report: inout ComparisonReport
+    ) {
+        let (failed, others) = (ranges.filter(\.value.isUnreadable), ranges.filter { $0.value.skipped == nil }.keys)
+        guard failed.count == 1, let (region, range) = failed.first, others.count == regions.count - 1,
+            !report.differences.contains(where: { $0.region == region && $0.table == table })
+        else { return }
+        let place = "only this region cannot read it: \(range.skipped ?? "")"
+        report.differences.append(
+            Difference(
+                region: region,
+                others: others.sorted(),
+                table: table,
+                range: place,
+                isOutvoted: others.count > 1
+            )
+        )
     }
 
     private mutating func judge(

@@ -30,6 +30,8 @@ struct RowSample: Sendable {
         var checksum: String?
         /// Why the range was skipped.
         var skipped: String?
+        /// Whether it was skipped for an error of the database, other than a lock or a timeout.
+        var isUnreadable = false
 
         /// The checksums of a database that lacks the table, and the prefix for one whose table has other columns.
         static let (absent, otherShape) = ("absent", "shape:")
@@ -73,7 +75,7 @@ extension RowSample.Range {
     fileprivate var fields: JSONFields {
         [
             "table": table, "after": after, "through": through, "shape": shape, "collation": collation, "rows": rows,
-            "text": text, "checksum": checksum, "skipped": skipped,
+            "text": text, "checksum": checksum, "skipped": skipped, "unreadable": isUnreadable ? true : nil as Bool?,
         ]
     }
 
@@ -84,6 +86,7 @@ extension RowSample.Range {
         (after, through) = (try fields.optional("after"), try fields.optional("through"))
         (shape, collation) = (try fields.required("shape"), try fields.required("collation"))
         (checksum, skipped) = (try fields.optional("checksum"), try fields.optional("skipped"))
+        isUnreadable = try fields.optional("unreadable") ?? false
     }
 }
 

@@ -22,7 +22,7 @@ extension WALTransaction {
                 if let key = after { after = try await ranges.skippingNewRows(after: key, ends: &sample.ends) }
                 range = try await ranges.range(after: after)
             }
-            range.skipped = skipped
+            range.skip(for: skipped)
             sample.ranges.append(range)
             after = range.through
             if after == nil { (tables, sample.ends) = (tables.dropFirst(), []) }
@@ -41,14 +41,20 @@ extension WALTransaction {
         // Names from the message only select among this database's own tables, and never become SQL.
         let tables = try await tables(of: primary)
         var sample = primary
-        for (index, range) in primary.ranges.enumerated() where range.checksum != nil {
+        for (index, range) in primary.ranges.enumerated() where range.checksum != nil || range.isUnreadable {
             var checksum = RowSample.Range.absent
             let skipped = try await reasonForSkipping {
                 guard let table = tables.first(where: { $0.name == range.table }) else { return }
-                checksum = try await TableRanges(table, excluding: primary.excluded, in: self).checksum(of: range)
+                let ranges = try await TableRanges(table, excluding: primary.excluded, in: self)
+                // The primary has no end for a range that it cannot read, so find out only whether this database can.
+                guard !range.isUnreadable else {
+                    _ = try await ranges.range(after: range.after)
+                    return
+                }
+                checksum = try await ranges.checksum(of: range)
             }
-            sample.ranges[index].checksum = skipped == nil ? checksum : nil
-            sample.ranges[index].skipped = skipped
+            sample.ranges[index].checksum = skipped == nil && !range.isUnreadable ? checksum : nil
+            sample.ranges[index].skip(for: skipped)
         }
         let extra = tables.map(\.name).filter { name in
             primary.next.map { name < $0.table } ?? true && !primary.ranges.contains { $0.table == name }
@@ -65,14 +71,16 @@ extension WALTransaction {
             .sorted { $0.name < $1.name }
     }
 
-    /// Runs `body`, and returns the text of its error, after which the transaction can still read other tables.
-    private func reasonForSkipping(_ body: () async throws -> Void) async throws -> String? {
+    /// Runs `body`, and returns its error, after which the transaction can still read other tables.
+    private func reasonForSkipping(_ body: () async throws -> Void) async throws -> RowSample.Range.Skip? {
         do {
             try await body()
             return nil
         } catch {
+            let isUnreadable =
+                error is TableRanges.Skipped ? false : await connection.cause(of: error) != .contention
             try await connection.query("ROLLBACK TO SAVEPOINT holdfast_sample")
-            return String("\(error)".prefix { !$0.isNewline }.prefix(200))
+            return (error.summary, isUnreadable)
         }
     }
 
@@ -82,5 +90,14 @@ extension WALTransaction {
         var sample = sample
         sample.milliseconds = UInt32(clamping: connection.time.elapsedMilliseconds - began)
         return sample
+    }
+}
+
+extension RowSample.Range {
+    fileprivate typealias Skip = (reason: String, isUnreadable: Bool)
+
+    fileprivate mutating func skip(for skip: Skip?) {
+        skipped = skip?.reason
+        isUnreadable = skip?.isUnreadable ?? false
     }
 }

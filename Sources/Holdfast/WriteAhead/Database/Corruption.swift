@@ -5,7 +5,7 @@ private import Platform
 /// The region tells the store, which marks it as needing a resync. It keeps its heartbeats, so that a primary without
 /// an eligible successor can still write to its intact tables.
 final class Corruption: Sendable {
-    /// What has met the corruption, and is repeated to find out whether it is still there.
+    /// The operation that failed because of the corruption; repeating it shows whether the database was repaired.
     enum Witness: Sendable {
         case write(WALEntry)
         case inspection(String)
@@ -44,11 +44,10 @@ final class Corruption: Sendable {
     func found(_ error: any Error, by witness: Witness) {
         count.withLock { $0 += 1 }
         let isConfirmed = if case .inspection = witness { false } else { true }
-        let text = String("\(error)".prefix { !$0.isNewline }.prefix(200))
         finding.withLock { finding in
             guard finding == nil || isConfirmed && finding?.isConfirmed == false else { return }
             finding = Finding(
-                error: text,
+                error: error.summary,
                 witness: witness,
                 isConfirmed: isConfirmed,
                 foundAt: time.elapsedMilliseconds
@@ -86,7 +85,7 @@ final class Corruption: Sendable {
                 _ = try await transaction.connection.inspect(statement)
                 return true
             } catch {
-                return !transaction.connection.backend.retries(error)
+                return await !transaction.connection.cause(of: error).isTransient
             }
         case .ownStatement: return true
         }

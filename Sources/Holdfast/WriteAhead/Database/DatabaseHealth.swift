@@ -42,7 +42,7 @@ final class DatabaseHealth: Sendable {
     }
 
     /// Runs a statement that is quick in a working database, or one that inspects the application's tables.
-    func watching(isInspection: Bool = false, _ statement: () async throws -> [String]) async throws -> [String] {
+    func watching<Value>(isInspection: Bool = false, _ statement: () async throws -> Value) async rethrows -> Value {
         let limit = isInspection ? Self.hangMilliseconds : Self.stallMilliseconds
         state.withLock { $0.running = (time.elapsedMilliseconds, limit) }
         defer { state.withLock { $0.running = nil } }

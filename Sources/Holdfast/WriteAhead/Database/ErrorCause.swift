@@ -1,89 +1,28 @@
+private import Platform
+
 /// What an error of a statement or of the application's function says about its cause.
-enum ErrorCause {
+package enum ErrorCause: Sendable {
     /// The error follows from the write and the rows.
     case write
-    /// The same write may succeed later, as after a deadlock or on a full disk.
-    case transient
+    /// Another session was in the way, or a timeout has expired.
+    case contention
+    /// The database lacks a resource, such as memory, disk space or its connection.
+    case failure
     /// The database's files are damaged.
     case corruption
 
-    /// Messages about the write itself; they can quote the user's data, which must not decide the classification.
-    private static let rejections = ["violates ", "constraint failed", "invalid input ", "syntax error"]
-    /// The context of an exception that a function of the application has raised in PostgreSQL.
-    private static let raised = " at raise"
-
-    private static let corruptions = [
-        // PostgreSQL
-        "invalid page in block", "contains unexpected zero page", "contains corrupted page", "is not a btree",
-        "missing chunk number", "unexpected chunk ", "data is corrupt", "could not access status of transaction",
-        "\": read only ", "could not open file \"base/",
-        // SQLite
-        "database disk image is malformed", "file is not a database", "malformed database schema", "sqlite_corrupt",
-    ]
-    private static let transients = [
-        // PostgreSQL
-        "deadlock detected", "could not serialize access", "canceling statement due to", "could not obtain lock",
-        "terminating connection", "server closed the connection", "no connection to the server", "out of memory",
-        "out of shared memory", "could not extend file", "could not write to", "could not read block",
-        "in a read-only transaction", "the database system is",
-        // SQLite
-        "database is locked", "database table is locked", "database schema is locked", "database or disk is full",
-        "disk i/o error", "readonly database", "unable to open database file", "sqlite_busy", "sqlite_locked",
-        "sqlite_full", "sqlite_ioerr", "sqlite_interrupt", "sqlite error 9:",
-        // The operating system
-        "no space left on device", "disk quota exceeded", "connection reset", "connection timed out", "broken pipe",
-    ]
-
-    /// The SQLSTATE classes for connections, rollbacks, resources, operators and the system, and two single codes: a
-    /// lock that is not available, and a read-only transaction.
-    private static let transientStates = ["08", "40", "53", "57", "58", "55p03", "25006"]
-    /// The codes for damaged data and for a damaged index.
-    ///
-    /// XX000 is not among them, because extensions such as PostGIS raise it for invalid input.
-    private static let corruptionStates = ["xx001", "xx002"]
-    private static let charactersMax = 2000
-
-    /// Classifies a driver's error by its SQLSTATE or its English message.
-    ///
-    /// A message that also occurs in `value` does not count, because the error may merely quote the write.
-    init(describing error: any Error, quoting value: [UInt8] = []) {
-        // Some drivers reveal the server's message only in the debug description.
-        let text = [String(describing: error), String(reflecting: error)].map { $0.prefix(Self.charactersMax) }
-            .joined().lowercased()
-        lazy var quotable = String(decoding: value, as: UTF8.self).lowercased()
-        func says(_ phrase: String) -> Bool { text.contains(phrase) && !quotable.contains(phrase) }
-        let state = text.firstMatch(of: /sqlstate\W{1,8}([0-9fhpx][0-9a-z]{4})\b/).map { String($0.1) }
-        if Self.rejections.contains(where: { text.contains($0) }) {
-            self = .write
-        } else if let state, says("sqlstate") {
-            let isTransient = Self.transientStates.contains(where: state.hasPrefix)
-            self = Self.corruptionStates.contains(state) ? .corruption : isTransient ? .transient : .write
-        } else if text.contains(Self.raised) {
-            self = .write
-        } else {
-            self =
-                Self.corruptions.contains(where: says)
-                ? .corruption : Self.transients.contains(where: says) ? .transient : .write
-        }
-    }
+    /// Whether the same write may succeed later, or in another region.
+    package var isTransient: Bool { self != .write }
 }
 
 extension ReplicatedDatabase.Backend {
-    /// Whether a request is retried after this error of the driver.
-    package func retries(_ error: any Error) -> Bool {
-        isTransient(error) ?? (ErrorCause(describing: error) != .write)
-    }
-
-    /// Classifies an error that applying a write has thrown; the caller must roll the write back afterwards.
+    /// Classifies an error of the driver or of the application's function; the caller must roll back afterwards.
     ///
-    /// Only the driver's errors are classified by their text, also inside an error that wraps them. Corruption
-    /// overrides ``isTransient``, because it must never reject a request.
-    func cause(of error: any Error, applying value: [UInt8]) async -> ErrorCause {
-        var cause = error is CancellationError ? .transient : ErrorCause.write
-        let suspects = Self.errors(in: error).filter { ErrorCause(describing: $0, quoting: value) != .write }
-        if let found = await driverError(among: suspects) { cause = ErrorCause(describing: found, quoting: value) }
-        guard cause != .corruption, let verdict = isTransient(error) else { return cause }
-        return verdict ? .transient : .write
+    /// ``isTransient`` decides between a retry and a rejection, except that corruption never rejects a request.
+    package func cause(of error: any Error) async -> ErrorCause {
+        let cause = error is CancellationError ? .contention : await driverCause(among: Self.errors(in: error))
+        guard cause != .corruption, let verdict = isTransient(error), verdict != cause.isTransient else { return cause }
+        return verdict ? .contention : .write
     }
 
     /// The error itself, and those that it wraps, which its description need not mention.
@@ -97,15 +36,24 @@ extension ReplicatedDatabase.Backend {
         return errors
     }
 
-    /// The first of these errors that comes from the driver.
-    private func driverError(among errors: [any Error]) async -> (any Error)? {
-        guard !errors.isEmpty else { return nil }
+    /// Classifies the first of these errors that comes from the driver; the application's own errors are final.
+    private func driverCause(among errors: [any Error]) async -> ErrorCause {
+        if let causeByCode { return errors.lazy.compactMap(causeByCode).first ?? .write }
+        guard let format = await driverFormat() else { return .failure }
+        return errors.lazy.compactMap(format.cause(of:)).first ?? .write
+    }
+
+    /// Learns the format of the driver's errors from an example; nil if the task was cancelled.
+    private func driverFormat() async -> ErrorFormat? {
+        if let known = errorFormat.withLock({ $0 }) { return known }
         do {
-            // This fails on both engines, and so reveals the type of the driver's errors.
-            _ = try await connection("RELEASE SAVEPOINT holdfast_no_such_savepoint")
-            return errors.first
-        } catch let example {
-            return errors.first { example is CancellationError || type(of: $0) == type(of: example) }
+            _ = try await connection(ErrorFormat.failingStatement)
+            return nil
+        } catch {
+            let format = ErrorFormat(example: error)
+            // Any other error, such as that of a lost connection, is no basis for later ones.
+            if format.isRecognised { errorFormat.withLock { $0 = format } }
+            return error is CancellationError ? nil : format
         }
     }
 }

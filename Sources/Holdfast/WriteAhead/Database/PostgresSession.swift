@@ -1,10 +1,17 @@
-/// Returns a PostgreSQL session to the state in which the application has handed it to Holdfast.
+/// The state in which the application has handed a PostgreSQL session to Holdfast, and to which each write returns it.
 ///
 /// A write can leave settings, a role, cursors, prepared statements and temporary tables behind. The next write would
 /// see them or not, depending on the grouping of writes and on restarts, and so the regions' rows would differ.
 struct PostgresSession: Sendable {
-    /// PL/pgSQL statements that undo all of that.
-    private let reset: String
+    /// The user who has logged in, and the server process.
+    private var login: (user: String, process: String)
+    /// What the application has changed with `SET`.
+    ///
+    /// `RESET ALL` restores the connection's options by itself, so a secret among those never appears in a statement.
+    private var settings: [String: String]
+    private var own: PostgresReset.Objects
+    /// The qualified name of the procedure for the reset; nil if it must be sent as a block.
+    var procedure: String?
 
     /// PostgreSQL cannot list custom settings such as `app.tenant`, so this finds those that the schema reads.
     ///
@@ -21,71 +28,73 @@ struct PostgresSession: Sendable {
             tree, $$:funcid (?:2077|3294) [^[]*\[ (?:-?\d+ ){4}((?:[1-9]\d* )*[1-9]\d*) \]$$, 'g'
         ) AS found
         """#
-    /// The session's temporary objects; their names leave out the schema, which is another one after a reconnect.
-    private static let temporaryObjects = """
-        SELECT type, regexp_replace(identity, '^pg_temp[_0-9]*', 'pg_temp') AS object
-        FROM pg_depend, pg_identify_object(classid, objid, 0)
-        WHERE refclassid = CAST('pg_namespace' AS regclass) AND refobjid = pg_my_temp_schema() AND objid <> 0
-        """
-    /// The function behind the view `pg_prepared_statements` takes half as long to plan.
-    private static let preparedStatements = "SELECT name FROM pg_prepared_statement() WHERE from_sql"
 
     /// Records the state of a session that has not applied a write yet.
     init(_ query: RegionService.Query) async throws {
-        let dialect = SQLDialect.postgres
-        func list(_ texts: [String]) -> String { (texts + [""]).map(dialect.literal).joined(separator: ", ") }
-        // Setting the session's user resets the role, which comes last because it may lack the right to the others.
+        login = try await Self.login(query)
+        settings = try await Self.settings(query)
+        let objects = try await query(
+            "SELECT \(SQLDialect.postgres.joined("type", "object")) FROM (\(PostgresReset.temporaryObjects)) AS own"
+        ).map(SQLDialect.fields).filter { $0.count == 2 }
+        own = .init(statements: try await query(PostgresReset.preparedStatements), temporary: objects.map { $0[1] })
+        // The catalogue does not show ON COMMIT DELETE ROWS, so every table that is empty now is kept empty.
+        for object in objects where object[0] == "table" {
+            if try await query("SELECT 'x' FROM \(object[1]) LIMIT 1").isEmpty { own.emptyTables.append(object[1]) }
+        }
+    }
+
+    /// One statement that checks the deferred constraints, and then resets the session.
+    var reset: String { PostgresReset.statement(calling: procedure, settings: settings, keeping: own) }
+
+    /// Returns the state for a connection that may have been replaced; it is reset without the procedure.
+    ///
+    /// The settings of a new connection take precedence. The old ones remain for the same user, because a driver that
+    /// reconnects by itself does not repeat the application's `SET`. Another user may lack the right to them.
+    ///
+    /// `isTainted`: Whether a write may have changed the settings of the new connection.
+    func reconnected(isTainted: Bool, _ query: RegionService.Query) async throws -> Self {
+        var next = self
+        next.login = try await Self.login(query)
+        next.procedure = nil
+        if next.login.user != login.user { next.settings = [:] }
+        if next.login != login, !isTainted { next.settings.merge(try await Self.settings(query)) { $1 } }
+        return next
+    }
+
+    /// Returns this state with the procedure for the reset, if that exists or can be created.
+    func withProcedure(_ query: RegionService.Query) async throws -> Self {
+        var next = self
+        next.procedure = try await PostgresReset.procedure(query)
+        return next
+    }
+
+    private static func login(_ query: RegionService.Query) async throws -> (user: String, process: String) {
+        let columns = SQLDialect.postgres.joined("concat(usename)", "pid")
+        let fields = try await query("SELECT \(columns) FROM pg_stat_activity WHERE pid = pg_backend_pid()")
+            .flatMap(SQLDialect.fields)
+        return (fields.first ?? "", fields.last ?? "")
+    }
+
+    private static func settings(_ query: RegionService.Query) async throws -> [String: String] {
+        // Only a reset reveals whether a role or a custom setting was SET. This one lasts until the end of the statement,
+        // and the sort makes the server read all values before it.
         // PostgreSQL refuses to set temp_buffers again once the session has used a temporary table.
-        let settings = try await query(
+        let rows = try await query(
             """
-            SELECT format(
-                CASE place WHEN 2 THEN 'PERFORM set_config(%L, %L, false);' ELSE 'SET %I = %L;' END,
-                name, current_setting(name)
-            ) FROM (
-                VALUES (1, 'session_authorization'), (3, 'role')
-                UNION SELECT 2, name FROM pg_settings
-                WHERE source = 'session' AND name !~ '^transaction_|^temp_buffers$'
-                UNION SELECT 2, name FROM (\(Self.customNames)) AS custom (name)
-                WHERE name LIKE '%.%' AND name NOT IN (SELECT name FROM pg_settings)
-                AND current_setting(name, true) <> ''
-            ) AS own (place, name) ORDER BY place
+            SELECT name || ' ' || value FROM (
+                SELECT name, current_setting(name) AS value, isListed FROM (
+                    VALUES ('session_authorization', false), ('role', false)
+                    UNION SELECT name, true FROM pg_settings
+                    WHERE source = 'session' AND name !~ '^transaction_|^temp_buffers$'
+                    UNION SELECT name, false FROM (\(customNames)) AS custom (name)
+                    WHERE name LIKE '%.%' AND lower(name) NOT IN (SELECT lower(name) FROM pg_settings)
+                    AND current_setting(name, true) IS NOT NULL
+                ) AS candidates (name, isListed) ORDER BY value OFFSET 0
+            ) AS own WHERE CASE WHEN isListed THEN true ELSE value <> set_config(name, NULL, true) END
             """
         )
-        let objects = try await query(
-            "SELECT \(dialect.joined("type", "object")) FROM (\(Self.temporaryObjects)) AS own"
-        ).map(SQLDialect.fields).filter { $0.count == 2 }
-        // The catalogue does not show ON COMMIT DELETE ROWS, so every table that is empty now is kept empty.
-        var emptying = ""
-        for object in objects where object[0] == "table" {
-            guard try await query("SELECT 'x' FROM \(object[1]) LIMIT 1").isEmpty else { continue }
-            emptying +=
-                "IF to_regclass(\(dialect.literal(object[1]))) IS NOT NULL THEN DELETE FROM \(object[1]); END IF; "
-        }
-        reset = """
-            EXECUTE 'CLOSE ALL'; RESET ALL; \(settings.joined(separator: " "))
-            FOR stale IN \(Self.preparedStatements) AND name NOT IN (\(list(try await query(Self.preparedStatements))))
-            LOOP EXECUTE format('DEALLOCATE %I', stale); END LOOP;
-            \(objects.isEmpty ? "DISCARD TEMP;" : Self.dropping(allBut: list(objects.map { $0[1] })) + emptying)
-            """
-    }
-
-    private static func dropping(allBut names: String) -> String {
-        """
-        FOR stale IN SELECT format('DROP %s IF EXISTS %s CASCADE', type, object) FROM (\(temporaryObjects)) AS own
-        WHERE object NOT IN (\(names)) LOOP EXECUTE stale; END LOOP;
-        """
-    }
-
-    /// One statement that checks the deferred constraints, resets the session, and stores the transaction's nonce.
-    ///
-    /// The checks come first, because deferred triggers must see the settings of their own write. The nonce disappears
-    /// if the open transaction or its connection is lost.
-    func boundary(marking nonce: Int64) -> String {
-        """
-        DO $holdfast$ DECLARE stale TEXT; BEGIN
-        SET CONSTRAINTS ALL IMMEDIATE; \(reset)
-        SET LOCAL holdfast.transaction = '\(nonce)'; SET CONSTRAINTS ALL DEFERRED;
-        END $holdfast$
-        """
+        let pairs = rows.map { $0.utf8.split(separator: 32, maxSplits: 1, omittingEmptySubsequences: false) }
+            .map { $0.map { String(decoding: $0, as: UTF8.self) } }
+        return Dictionary(pairs.map { ($0[0], $0[$0.count - 1]) }) { $1 }
     }
 }

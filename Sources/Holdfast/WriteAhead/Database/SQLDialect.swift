@@ -15,11 +15,13 @@ package enum SQLDialect: String, Sendable {
         }
     }
 
-    /// A condition that holds only in the transaction that its session has marked with `nonce`.
-    func isMarked(_ nonce: Int64) -> String {
+    /// A text expression whose value is constant in one of Holdfast's transactions, and different outside it.
+    ///
+    /// PostgreSQL's is the start of the transaction and the server process, which a write cannot reset.
+    var transactionMark: String {
         switch self {
-        case .sqlite: "(SELECT nonce FROM temp.holdfast_transaction) = \(nonce)"
-        case .postgres: "current_setting('holdfast.transaction', true) = '\(nonce)'"
+        case .sqlite: "(SELECT '' || nonce FROM temp.holdfast_transaction)"
+        case .postgres: "encode(timestamptz_send(now()), 'hex') || pg_backend_pid()"
         }
     }
 
@@ -27,11 +29,11 @@ package enum SQLDialect: String, Sendable {
 
     static func identifier(_ name: String) -> String { quoted(name, with: "\"") }
 
-    /// A string literal whose meaning does not depend on the session's settings.
+    /// A string literal whose meaning does not depend on the session's settings, and that cannot end a dollar quote.
     func literal(_ text: String) -> String {
         guard self == .postgres else { return Self.quoted(text, with: "'") }
         let escaped = text.unicodeScalars.map { scalar -> String in
-            if (" "..."~").contains(scalar), scalar != "'", scalar != "\\" { return String(scalar) }
+            if (" "..."~").contains(scalar), !"'\\$".unicodeScalars.contains(scalar) { return String(scalar) }
             return "\\U" + ("0000000" + String(scalar.value, radix: 16)).suffix(8)
         }
         return "E'\(escaped.joined())'"

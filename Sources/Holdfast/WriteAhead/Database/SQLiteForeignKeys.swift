@@ -85,6 +85,7 @@ struct SQLiteForeignKeys {
     /// That needs the state before the write, and measuring it for every write would be too slow. So a write that has
     /// changed the schema is rolled back, and applied again under observation.
     private func checkDrops(by write: OutstandingWrite) async throws {
+        try await query(SQLiteSession.flush)
         try await query("ROLLBACK TO SAVEPOINT holdfast_write")
         try await session.reset(backend.connection)
         let columns = SQLDialect.sqlite.joined(

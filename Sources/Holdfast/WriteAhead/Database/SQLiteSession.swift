@@ -7,6 +7,12 @@ struct SQLiteSession: Sendable {
     static let markTable =
         "CREATE TEMP TABLE IF NOT EXISTS holdfast_transaction (id INTEGER PRIMARY KEY, nonce INTEGER)"
 
+    /// A statement that makes virtual tables write their buffers; it must precede each rollback to a savepoint.
+    ///
+    /// SQLite 3.40 does not tell a table of that rollback if the table was created after the savepoint. A full-text
+    /// index would then write its buffer later, into tables that no longer exist.
+    static let flush = "SAVEPOINT holdfast_flush"
+
     /// The pragmas that affect rows and can change inside a transaction, with an expression for each one's value.
     private static let pragmas =
         ["defer_foreign_keys", "ignore_check_constraints", "legacy_alter_table", "recursive_triggers"]

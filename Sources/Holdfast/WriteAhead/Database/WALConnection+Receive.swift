@@ -14,7 +14,7 @@ extension WALConnection {
             throw HoldfastError.cannotCommit(in: region, failure)
         }
         // Wait for the connection while the caller can still cancel, so that the store's retries do not pile up.
-        let committed = try await read()
+        let committed = if let known = confirming(delivery) { known } else { try await read() }
         // From here on, ignore a cancellation. Otherwise an entry that outlasts the timeout of the HTTP server would be
         // rolled back at every attempt.
         var response = try await Task { try await applyAndSample(delivery, committed) }.value
@@ -26,6 +26,16 @@ extension WALConnection {
         response.engine = comparedEngine
         response.hasLostTransaction = hasLostTransaction.withLock { exchange(&$0, with: false) }
         return response
+    }
+
+    /// The committed cursor, if it answers the delivery while a transaction, such as a long migration, holds the
+    /// connection.
+    private func confirming(_ delivery: WALDelivery) -> DatabaseCursor? {
+        guard delivery.scan == nil, delivery.check == nil, health.failure == nil, let cursor = lockedCursor else {
+            return nil
+        }
+        let (missing, fits) = delivery.compare(with: cursor)
+        return fits && missing.isEmpty ? cursor : nil
     }
 
     private func applyAndSample(_ delivery: WALDelivery, _ committed: DatabaseCursor) async throws -> WALResponse {
@@ -57,13 +67,23 @@ extension WALConnection {
         let (missing, fits) = delivery.compare(with: committed)
         if case .read = delivery.content { return WALResponse(committed, fits: fits) }
         if fits, missing.isEmpty { return WALResponse(committed, fits: true) }
-        while true {
-            if let response = try await transaction({ try await apply(delivery, in: &$0) }) { return response }
+        var current = missing.first
+        do {
+            while true {
+                let response = try await transaction { try await apply(delivery, in: &$0, current: &current) }
+                if let response { return response }
+            }
+        } catch {
+            throw current.map { HoldfastError.notApplied($0, in: region, error) } ?? error
         }
     }
 
     /// Applies the missing entries; returns nil if some remain for another transaction.
-    private func apply(_ delivery: WALDelivery, in transaction: inout WALTransaction) async throws -> WALResponse? {
+    ///
+    /// `current`: Is set to each entry before it is applied.
+    private func apply(_ delivery: WALDelivery, in transaction: inout WALTransaction, current: inout WALEntry?)
+        async throws -> WALResponse?
+    {
         // A claim switches the database to the new log (R9), but only if it still follows the expected old log. It
         // never touches the database of another deployment, which may be in use there.
         if case .claim(let old, let deployment) = delivery.content, transaction.cursor.log == old,
@@ -74,10 +94,11 @@ extension WALConnection {
         let (missing, fits) = delivery.compare(with: transaction.cursor)
         var applied: [AppliedEntry] = []
         for entry in missing {
+            current = entry
             switch try await transaction.apply(entry, isNew: false) {
             case .applied(let one): applied.append(one)
             case .rejected(let error), .postponed(let error):
-                guard !applied.isEmpty else { throw HoldfastError.notApplied(entry, in: region, error) }
+                guard !applied.isEmpty else { throw error }
                 // The entry may fail only because the earlier ones have not committed, as a new value of an enum does.
                 try await transaction.save(applied)
                 return nil

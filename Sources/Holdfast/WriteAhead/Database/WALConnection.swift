@@ -8,8 +8,9 @@ final class WALConnection: Sendable {
     private struct State: Sendable {
         /// Whether Holdfast's tables have been checked; false again after an error, which may mean that they are gone.
         var isPrepared = false
-        /// It is recorded only once, because after an error the connection may have the leftovers of a write.
         var session: WALTransaction.Session?
+        /// Whether the application's function has continued on a new connection, and may have left its settings there.
+        var isSessionTainted = false
         /// The dialect and, for SQLite, the encoding of texts; only databases with the same one can be compared.
         var engine: String?
         /// Whether a ROLLBACK has failed, so that a transaction may still be open.
@@ -17,6 +18,7 @@ final class WALConnection: Sendable {
         /// The index of the last log entry that the database has applied, as of the last read or commit, and the time
         /// of that observation.
         var applied: (index: UInt64, at: Int64)?
+        var lockedCursor: DatabaseCursor?
     }
 
     /// Carries a result out of a transaction that is to be rolled back.
@@ -64,6 +66,9 @@ final class WALConnection: Sendable {
     /// The engine to announce to the store; nil if the database takes no part in the comparison of rows.
     var comparedEngine: String? { backend.comparesRows ? state.withLock { $0.engine } : nil }
 
+    /// The committed cursor while a transaction of this connection has locked it, so that it cannot change.
+    var lockedCursor: DatabaseCursor? { state.withLock { $0.lockedCursor } }
+
     /// Runs one of Holdfast's own statements; the caller must hold the connection.
     @discardableResult
     func query(_ statement: String) async throws -> [String] {
@@ -73,7 +78,7 @@ final class WALConnection: Sendable {
             guard !Task.isCancelled else { throw error }
             health.doubt()
             state.withLock { ($0.isPrepared, $0.applied) = (false, nil) }
-            if ErrorCause(describing: error) == .corruption { corruption.found(error, by: .ownStatement) }
+            if await cause(of: error) == .corruption { corruption.found(error, by: .ownStatement) }
             throw error
         }
     }
@@ -85,10 +90,13 @@ final class WALConnection: Sendable {
         do {
             return try await health.watching(isInspection: true) { try await backend.connection(statement) }
         } catch {
-            if ErrorCause(describing: error) == .corruption { corruption.found(error, by: .inspection(statement)) }
+            if await cause(of: error) == .corruption { corruption.found(error, by: .inspection(statement)) }
             throw error
         }
     }
+
+    /// Classifies an error, which can take a statement; the caller must hold the connection, and then roll back.
+    func cause(of error: any Error) async -> ErrorCause { await health.watching { await backend.cause(of: error) } }
 
     /// Reads which log the database follows and how far it has applied it, without locking that row.
     func read() async throws -> DatabaseCursor {
@@ -118,7 +126,10 @@ final class WALConnection: Sendable {
             do {
                 var transaction = try await begin(session)
                 let start = transaction.cursor
+                state.withLock { $0.lockedCursor = start }
+                defer { state.withLock { $0.lockedCursor = nil } }
                 let value = try await body(&transaction)
+                state.withLock { $0.lockedCursor = nil }
                 try await query("COMMIT")
                 // PostgreSQL reports no error for a COMMIT on a new connection. If another process has advanced the
                 // cursor meanwhile, the database has these entries too, because they are in the log.
@@ -147,21 +158,38 @@ final class WALConnection: Sendable {
     }
 
     private func begin(_ session: WALTransaction.Session) async throws -> WALTransaction {
-        let nonce = Int64.random(in: 1 ... .max)
-        let isOpen = session.dialect.isMarked(nonce)
         try await query("BEGIN")
-        switch session {
-        case .sqlite: try await query(SQLiteSession.mark(nonce))
-        case .postgres(let session): try await query(session.boundary(marking: nonce))
+        let mark = session.dialect.transactionMark
+        var condition = "1 = 1"
+        if case .sqlite = session {
+            let nonce = Int64.random(in: 1 ... .max)
+            try await query(SQLiteSession.mark(nonce))
+            condition = "\(mark) = '\(nonce)'"
         }
         // An upsert as the first access takes the row lock in PostgreSQL, and the write lock in SQLite. It changes no
         // page of SQLite, so a probe does not make a running backup start again.
         let lock = """
-            INSERT INTO holdfast_position (id, deployment, log, log_index, tag) SELECT 1, 0, 0, 0, 0 WHERE \(isOpen)
-            ON CONFLICT (id) DO UPDATE SET tag = holdfast_position.tag RETURNING \(Self.cursorColumn)
+            INSERT INTO holdfast_position (id, deployment, log, log_index, tag) SELECT 1, 0, 0, 0, 0 WHERE \(condition)
+            ON CONFLICT (id) DO UPDATE SET tag = holdfast_position.tag
+            RETURNING \(session.dialect.joined(Self.cursorColumn, mark))
             """
-        guard let cursor = try await cursor(from: lock) else { throw WALTransaction.Lost() }
-        return WALTransaction(connection: self, session: session, nonce: nonce, cursor: cursor)
+        guard let fields = try await query(lock).first.map(SQLDialect.fields), fields.count == 2 else {
+            throw WALTransaction.Lost()
+        }
+        return WALTransaction(
+            connection: self,
+            session: session,
+            isOpen: "\(mark) = \(session.dialect.literal(fields[1]))",
+            cursor: try Self.cursor(from: fields[0])
+        )
+    }
+
+    /// Records that a transaction was lost while the application's function ran.
+    ///
+    /// `isUnnoticed`: Whether the function has returned nevertheless.
+    func lostTransaction(isUnnoticed: Bool) {
+        hasLostTransaction.withLock { $0 = true }
+        if isUnnoticed { state.withLock { $0.isSessionTainted = true } }
     }
 
     /// Waits until the database has applied the log up to an index; returns the index that it has reached by then.
@@ -200,7 +228,7 @@ final class WALConnection: Sendable {
     /// Reads the cursor outside a transaction, and wakes the tasks that wait for its index.
     private func readCommitted() async throws -> DatabaseCursor {
         let statement = "SELECT \(Self.cursorColumn) FROM holdfast_position WHERE id = 1"
-        let cursor = try await cursor(from: statement) ?? DatabaseCursor()
+        let cursor = try await query(statement).first.map(Self.cursor(from:)) ?? DatabaseCursor()
         let (index, now) = (cursor.position.index, time.elapsedMilliseconds)
         let before = state.withLock { exchange(&$0.applied, with: (index, now)) }
         if before?.index != index { advanced.wakeAll() }
@@ -226,6 +254,9 @@ final class WALConnection: Sendable {
         }
         if known.isPrepared, let session = known.session { return session }
         let dialect = try await SQLDialect { try await self.query($0) }
+        // The session comes first, because its search path and its role apply to the tables.
+        var session = try await restoredSession(dialect, known)
+        state.withLock { ($0.session, $0.isSessionTainted) = (session, false) }
         // Create a table only if it is missing, because even CREATE TABLE IF NOT EXISTS needs a privilege that the
         // service may lack.
         let tables = ["holdfast_position", "holdfast_requests"] + (backend.storesResults ? ["holdfast_results"] : [])
@@ -238,24 +269,30 @@ final class WALConnection: Sendable {
             throw HoldfastError.outboxNotEmpty
         }
         var engine = [dialect.rawValue]
-        if dialect == .sqlite {
-            try await query(SQLiteSession.markTable)
-            engine += try await query("SELECT encoding FROM pragma_encoding")
+        switch session {
+        case .sqlite: engine += try await query("SELECT encoding FROM pragma_encoding")
+        case .postgres(let own): session = .postgres(try await own.withProcedure { try await self.inspect($0) })
         }
-        let session = if let session = known.session { session } else { try await recordSession(dialect) }
         state.withLock { ($0.isPrepared, $0.session, $0.engine) = (true, session, engine.joined(separator: " ")) }
         return session
     }
 
-    private func recordSession(_ dialect: SQLDialect) async throws -> WALTransaction.Session {
-        switch dialect {
-        case .sqlite: .sqlite(try await SQLiteSession { try await self.query($0) })
-        case .postgres: .postgres(try await PostgresSession { try await self.inspect($0) })
+    /// Records the state of the session at the first use, and restores it later, because the connection may be new.
+    private func restoredSession(_ dialect: SQLDialect, _ known: State) async throws -> WALTransaction.Session {
+        let inspect: RegionService.Query = { try await self.inspect($0) }
+        if dialect == .sqlite { try await query(SQLiteSession.markTable) }
+        switch (known.session, dialect) {
+        case (nil, .sqlite): return .sqlite(try await SQLiteSession { try await self.query($0) })
+        case (nil, .postgres): return .postgres(try await PostgresSession(inspect))
+        case (.sqlite(let session)?, _): return .sqlite(session)
+        case (.postgres(let old)?, _):
+            let session = try await old.reconnected(isTainted: known.isSessionTainted, inspect)
+            try await query(session.reset)
+            return .postgres(session)
         }
     }
 
-    private func cursor(from statement: String) async throws -> DatabaseCursor? {
-        guard let row = try await query(statement).first else { return nil }
+    private static func cursor(from row: String) throws -> DatabaseCursor {
         let numbers = row.split(separator: " ").compactMap { Int64($0) }.map { UInt64(bitPattern: $0) }
         guard numbers.count == 4, numbers[2] <= Int64.max else { throw HoldfastError.cursorRow(row) }
         let position = WALPosition(index: numbers[2], tag: numbers[3])

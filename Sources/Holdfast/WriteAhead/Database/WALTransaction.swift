@@ -53,17 +53,17 @@ struct WALTransaction {
     }
 
     let connection: WALConnection
-    let session: Session
-    /// The random number with which the transaction is marked.
-    let nonce: Int64
+    var session: Session
+    /// An SQL condition that holds only in this transaction.
+    let isOpen: String
     /// The database's log ID and applied position, which the transaction advances.
     var cursor: DatabaseCursor
     /// On SQLite, the state of the foreign keys after the last write; nil before the first one.
     var foreignKeys: SQLiteForeignKeys?
+    /// The position before the first write; nil until one is attempted.
+    var firstParent: WALPosition?
 
     var dialect: SQLDialect { session.dialect }
-    /// An SQL condition that holds only in this transaction.
-    var isOpen: String { dialect.isMarked(nonce) }
 
     /// Applies a log entry with the application's function in a savepoint, and on success advances the cursor to it.
     ///
@@ -73,9 +73,22 @@ struct WALTransaction {
     ///
     /// `isNew`: Whether the entry is not in the log yet, so that Holdfast's own safety checks may still reject it.
     mutating func apply(_ entry: WALEntry, isNew: Bool) async throws -> Outcome {
-        if case .sqlite(let session) = session, foreignKeys == nil {
-            foreignKeys = try await SQLiteForeignKeys(self, session)
+        if firstParent == nil {
+            switch session {
+            case .sqlite(let session): foreignKeys = try await SQLiteForeignKeys(self, session)
+            case .postgres(let session): try await connection.query(session.reset)
+            }
+            firstParent = cursor.position
         }
+        let outcome = try await attempt(entry, isNew: isNew)
+        // A session keeps the plans of triggers when a column's type changes, so the write may be valid in a new session.
+        // The callers repeat a failed write at the start of a transaction anyway, so only that attempt needs a retry.
+        guard case .rejected = outcome, dialect == .postgres, cursor.position == firstParent else { return outcome }
+        try await connection.query("DISCARD PLANS")
+        return try await attempt(entry, isNew: isNew)
+    }
+
+    private mutating func attempt(_ entry: WALEntry, isNew: Bool) async throws -> Outcome {
         // This comes last before the function. If the transaction was lost, it fails on PostgreSQL, and begins another
         // on SQLite, so that the function's statements do not commit by themselves.
         try await connection.query("SAVEPOINT holdfast_write")
@@ -88,7 +101,7 @@ struct WALTransaction {
                 result = nil
             }
             if case .postgres(let session) = session {
-                _ = try await connection.backend.connection(session.boundary(marking: nonce))
+                _ = try await connection.backend.connection(session.reset)
             }
             foreignKeys = try await foreignKeys?.checked(after: entry.write, isNew: isNew)
             isValid = true
@@ -96,18 +109,19 @@ struct WALTransaction {
             cursor.position = entry.position
             return .applied(AppliedEntry(entry: entry, result: result))
         } catch {
-            let cause = isValid ? .transient : await connection.backend.cause(of: error, applying: entry.write.value)
+            let cause = isValid ? .failure : await connection.cause(of: error)
             guard cause != .corruption else {
                 connection.corruption.found(error, by: .write(entry))
                 throw Aborted(kind: .corrupt, cause: error)
             }
-            return try await undo(after: error, hasReturned: hasReturned, isTransient: cause == .transient)
+            return try await undo(after: error, hasReturned: hasReturned, isTransient: cause.isTransient)
         }
     }
 
-    private func undo(after error: any Error, hasReturned: Bool, isTransient: Bool) async throws -> Outcome {
+    private mutating func undo(after error: any Error, hasReturned: Bool, isTransient: Bool) async throws -> Outcome {
         if isTransient { connection.health.doubt() }
         do {
+            if dialect == .sqlite { try await connection.query(SQLiteSession.flush) }
             try await connection.query("ROLLBACK TO SAVEPOINT holdfast_write")
             try await connection.query("RELEASE SAVEPOINT holdfast_write")
             try await checkOpen()
@@ -118,13 +132,17 @@ struct WALTransaction {
             {
                 throw Aborted(kind: .rejected, cause: error)
             }
-            connection.hasLostTransaction.withLock { $0 = true }
+            connection.lostTransaction(isUnnoticed: hasReturned)
             throw Aborted(kind: hasReturned ? .unnoticed : .transient, cause: error)
         }
         // Pragmas and prepared statements survive a rollback.
         switch session {
-        case .sqlite(let session): try await session.reset { try await connection.query($0) }
-        case .postgres(let session): try await connection.query(session.boundary(marking: nonce))
+        case .sqlite(let session): try await session.reset { [connection] in try await connection.query($0) }
+        case .postgres(var own):
+            // The error may have been that of the procedure, which a migration can drop or hide from a role.
+            if hasReturned { own.procedure = nil }
+            session = .postgres(own)
+            try await connection.query(own.reset)
         }
         return isTransient ? .postponed(error) : .rejected(error)
     }

@@ -136,7 +136,7 @@ public struct ConnectionConformance: Sendable {
             do {
                 try await run(statement)
             } catch {
-                guard backend.retries(error) != isTransient else { return }
+                guard await backend.cause(of: error).isTransient != isTransient else { return }
                 throw ConformanceFailure("Make Backend.isTransient return \(isTransient) for this error: \(error)")
             }
             throw ConformanceFailure("\(statement) did not throw.")
