@@ -56,8 +56,8 @@ extension ReplicatedDatabase.Backend {
 extension DatabaseError {
     fileprivate var cause: ErrorCause {
         switch extendedResultCode {
-        // FTS5 reports this if a write disagrees with its index, which it would do in every region.
-        case .SQLITE_CORRUPT_VTAB: .write
+        // FTS5 reports this for damage, but also for a write that disagrees with its index in every region.
+        case .SQLITE_CORRUPT_VTAB: .failure
         case .SQLITE_CORRUPT, .SQLITE_NOTADB: .corruption
         case .SQLITE_ABORT, .SQLITE_BUSY, .SQLITE_INTERRUPT, .SQLITE_LOCKED, .SQLITE_PROTOCOL, .SQLITE_SCHEMA:
             .contention

@@ -40,6 +40,7 @@ import HoldfastGRDB
         ("22P02", "malformed array literal: \"#\"", .write),
         ("23514", "new row for relation \"t\" violates check constraint \"c\"\nDETAIL:  Failing row (#).", .write),
         ("P0001", "#\nCONTEXT:  PL/pgSQL function refuse(text) line 1 at RAISE", .write),
+        ("P0004", "# \(String(repeating: "x", count: 9000))\nCONTEXT:  PL/pgSQL function f() line 1 at ASSERT", .write),
         ("XX000", "parse error - invalid geometry: #", .write),
         ("40P01", "deadlock detected\nCONTEXT:  SQL statement \"#\"", .contention),
         ("53100", "could not extend file \"base/5/16384\": No space left on device", .failure),
@@ -93,7 +94,7 @@ import HoldfastGRDB
         let backend = try ReplicatedDatabase.Backend.grdb(path: directory.appending("data")) { _, _ in nil }
         for phrase in Self.phrases {
             for (code, cause) in [
-                (ResultCode.SQLITE_CONSTRAINT_TRIGGER, ErrorCause.write), (.SQLITE_CORRUPT_VTAB, .write),
+                (ResultCode.SQLITE_CONSTRAINT_TRIGGER, ErrorCause.write), (.SQLITE_CORRUPT_VTAB, .failure),
                 (.SQLITE_BUSY_SNAPSHOT, .contention), (.SQLITE_IOERR_READ, .failure), (.SQLITE_CORRUPT, .corruption),
             ] {
                 #expect(await backend.cause(of: DatabaseError(resultCode: code, message: phrase)) == cause)

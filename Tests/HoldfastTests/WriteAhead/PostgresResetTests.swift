@@ -110,16 +110,19 @@ struct PostgresResetTests {
         }
     }
 
-    @Test("after a reconnect, it returns to the state of the new connection") func reconnect() async throws {
+    @Test("after a reconnect, it keeps the settings for the same user, and takes those of another one") func reconnect()
+        async throws
+    {
         let state =
             "SELECT concat_ws(' ', session_user, current_setting('role'), pepper(), current_setting('TimeZone'))"
         try await withDatabase { place in
             let first = place + " user=first"
             let service = try Service(first, onConnect: "SET app.pepper = 'old'", "SET TimeZone = 'Asia/Tokyo'")
             #expect(try await service.write(state) == "first none old Asia/Tokyo")
-            try await service.reconnect(to: first, onConnect: "SET app.pepper = 'new'")
+            // Behind a pooler, another client can have changed the settings of the new session.
+            try await service.reconnect(to: first, onConnect: "SET app.pepper = 'foreign'")
             try await service.write("SET ROLE clerk")
-            #expect(try await service.write(state) == "first none new Asia/Tokyo")
+            #expect(try await service.write(state) == "first none old Asia/Tokyo")
             try await service.reconnect(to: place + " user=second options='-capp.pepper=option -cTimeZone=UTC'")
             try await service.write("SET app.pepper = 'other'")
             #expect(try await service.write(state) == "second none option UTC")

@@ -18,7 +18,7 @@ struct ErrorFormat: Sendable {
         "release savepoint can only be used",
     ].map(words)
     private static let exampleStates: [Substring] = ["25p01", "25p02", "3b001"]
-    private static let charactersMax = 8000
+    private static let endCharacters = 4000
 
     /// The first words of the messages of PostgreSQL, SQLite and the operating system, and the names of result codes.
     ///
@@ -27,8 +27,9 @@ struct ErrorFormat: Sendable {
     static let phrases: KeyValuePairs<ErrorCause, [String]> = [
         .write: [
             "violates", "constraint failed", "invalid input", "syntax error", "sqlite error 19", "sqlite_constraint",
-            "sqlite_corrupt_vtab",
         ],
+        // FTS5 reports this for damage, but also for a write that disagrees with its index in every region.
+        .failure: ["sqlite_corrupt_vtab"],
         .corruption: [
             "invalid page in block", "index * contains unexpected zero page", "index * contains corrupted page",
             "index * is not a btree", "missing chunk number", "unexpected chunk", "compressed * data is corrupt",
@@ -86,15 +87,16 @@ struct ErrorFormat: Sendable {
             guard let state = Self.state(in: words, layout) else { continue }
             return Self.cause(ofState: state, message: Self.cause(ofMessage: words, at: layout.messageStart))
         }
-        // The message of an exception that a function has raised can begin with any text.
-        guard !texts.contains(where: { $0.contains(/pl\/pgsql function .+ line \d+ at raise/) }) else { return .write }
         let located = forms.first { $1.messageStart != nil }
-        return Self.cause(ofMessage: located?.0 ?? forms.flatMap(\.0), at: located?.1.messageStart)
+        let cause = Self.cause(ofMessage: located?.0 ?? forms.flatMap(\.0), at: located?.1.messageStart)
+        // The message of an exception that a function has raised can begin with any text.
+        let raised = /PL\/pgSQL function .{1,300} line \d+ at (RAISE|ASSERT)/
+        return cause != .write && texts.contains { $0.contains(raised) } ? .write : cause
     }
 
     /// Some drivers reveal the server's message only in the debug description.
     private static func descriptions(of error: any Error) -> [String] {
-        [String(describing: error), String(reflecting: error)].map { $0.prefix(charactersMax).lowercased() }
+        [String(describing: error), String(reflecting: error)]
     }
 
     private static func words(_ text: String) -> [Substring] {
@@ -102,7 +104,12 @@ struct ErrorFormat: Sendable {
     }
 
     /// The words after one that stands for the start of the text, which is the label of a SQLSTATE that comes first.
-    private static func wordsFromStart(_ text: String) -> [Substring] { [""] + words(text) }
+    ///
+    /// The middle of a long text is left out, because it can only be quoted data.
+    private static func wordsFromStart(_ text: String) -> [Substring] {
+        let ends = "\(text.prefix(endCharacters)) \(text.dropFirst(endCharacters).suffix(endCharacters))"
+        return [""] + words(ends.lowercased())
+    }
 
     // MARK: SQLSTATE
 

@@ -87,7 +87,10 @@ enum PostgresReset {
                 "CREATE PROCEDURE \(procedure)(\(list)) LANGUAGE plpgsql AS $holdfast$\(body)$holdfast$"
             )
         }
-        let isUsable = "prosrc = $holdfast$\(body)$holdfast$ AND has_function_privilege('public', p.oid, 'EXECUTE')"
+        let isUsable = """
+            prosrc = $holdfast$\(body)$holdfast$ AND NOT prosecdef
+            AND has_function_privilege('public', p.oid, 'EXECUTE')
+            """
         return try await query("SELECT \(qualified) \(schema) AND EXISTS (\(stored) AND \(isUsable))").first
     }
 }

@@ -3,8 +3,8 @@
 /// A write can leave settings, a role, cursors, prepared statements and temporary tables behind. The next write would
 /// see them or not, depending on the grouping of writes and on restarts, and so the regions' rows would differ.
 struct PostgresSession: Sendable {
-    /// The user who has logged in, and the server process.
-    private var login: (user: String, process: String)
+    /// The user who has logged in.
+    private var login: String
     /// What the application has changed with `SET`.
     ///
     /// `RESET ALL` restores the connection's options by itself, so a secret among those never appears in a statement.
@@ -48,16 +48,13 @@ struct PostgresSession: Sendable {
 
     /// Returns the state for a connection that may have been replaced; it is reset without the procedure.
     ///
-    /// The settings of a new connection take precedence. The old ones remain for the same user, because a driver that
-    /// reconnects by itself does not repeat the application's `SET`. Another user may lack the right to them.
-    ///
-    /// `isTainted`: Whether a write may have changed the settings of the new connection.
-    func reconnected(isTainted: Bool, _ query: RegionService.Query) async throws -> Self {
+    /// The settings are read again only for another user, who may lack the right to the old ones. Otherwise they could
+    /// be those of a write that has continued on the new connection, or of another client of a pooler.
+    func reconnected(_ query: RegionService.Query) async throws -> Self {
         var next = self
         next.login = try await Self.login(query)
         next.procedure = nil
-        if next.login.user != login.user { next.settings = [:] }
-        if next.login != login, !isTainted { next.settings.merge(try await Self.settings(query)) { $1 } }
+        if next.login != login { next.settings = try await Self.settings(query) }
         return next
     }
 
@@ -68,11 +65,9 @@ struct PostgresSession: Sendable {
         return next
     }
 
-    private static func login(_ query: RegionService.Query) async throws -> (user: String, process: String) {
-        let columns = SQLDialect.postgres.joined("concat(usename)", "pid")
-        let fields = try await query("SELECT \(columns) FROM pg_stat_activity WHERE pid = pg_backend_pid()")
-            .flatMap(SQLDialect.fields)
-        return (fields.first ?? "", fields.last ?? "")
+    /// Unlike `session_user`, this ignores `SET SESSION AUTHORIZATION`; the reset ends with the statement.
+    private static func login(_ query: RegionService.Query) async throws -> String {
+        try await query("SELECT set_config('session_authorization', NULL, true)").first ?? ""
     }
 
     private static func settings(_ query: RegionService.Query) async throws -> [String: String] {

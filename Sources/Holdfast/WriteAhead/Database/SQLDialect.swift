@@ -21,7 +21,7 @@ package enum SQLDialect: String, Sendable {
     var transactionMark: String {
         switch self {
         case .sqlite: "(SELECT '' || nonce FROM temp.holdfast_transaction)"
-        case .postgres: "encode(timestamptz_send(now()), 'hex') || pg_backend_pid()"
+        case .postgres: "encode(timestamptz_send(pg_catalog.now()), 'hex') || pg_backend_pid()"
         }
     }
 

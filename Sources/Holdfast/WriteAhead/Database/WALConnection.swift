@@ -9,8 +9,6 @@ final class WALConnection: Sendable {
         /// Whether Holdfast's tables have been checked; false again after an error, which may mean that they are gone.
         var isPrepared = false
         var session: WALTransaction.Session?
-        /// Whether the application's function has continued on a new connection, and may have left its settings there.
-        var isSessionTainted = false
         /// The dialect and, for SQLite, the encoding of texts; only databases with the same one can be compared.
         var engine: String?
         /// Whether a ROLLBACK has failed, so that a transaction may still be open.
@@ -184,14 +182,6 @@ final class WALConnection: Sendable {
         )
     }
 
-    /// Records that a transaction was lost while the application's function ran.
-    ///
-    /// `isUnnoticed`: Whether the function has returned nevertheless.
-    func lostTransaction(isUnnoticed: Bool) {
-        hasLostTransaction.withLock { $0 = true }
-        if isUnnoticed { state.withLock { $0.isSessionTainted = true } }
-    }
-
     /// Waits until the database has applied the log up to an index; returns the index that it has reached by then.
     func wait(for index: UInt64, atMost milliseconds: Int64) async throws -> UInt64 {
         let start = time.elapsedMilliseconds
@@ -256,7 +246,7 @@ final class WALConnection: Sendable {
         let dialect = try await SQLDialect { try await self.query($0) }
         // The session comes first, because its search path and its role apply to the tables.
         var session = try await restoredSession(dialect, known)
-        state.withLock { ($0.session, $0.isSessionTainted) = (session, false) }
+        state.withLock { $0.session = session }
         // Create a table only if it is missing, because even CREATE TABLE IF NOT EXISTS needs a privilege that the
         // service may lack.
         let tables = ["holdfast_position", "holdfast_requests"] + (backend.storesResults ? ["holdfast_results"] : [])
@@ -286,7 +276,7 @@ final class WALConnection: Sendable {
         case (nil, .postgres): return .postgres(try await PostgresSession(inspect))
         case (.sqlite(let session)?, _): return .sqlite(session)
         case (.postgres(let old)?, _):
-            let session = try await old.reconnected(isTainted: known.isSessionTainted, inspect)
+            let session = try await old.reconnected(inspect)
             try await query(session.reset)
             return .postgres(session)
         }

@@ -132,7 +132,7 @@ struct WALTransaction {
             {
                 throw Aborted(kind: .rejected, cause: error)
             }
-            connection.lostTransaction(isUnnoticed: hasReturned)
+            connection.hasLostTransaction.withLock { $0 = true }
             throw Aborted(kind: hasReturned ? .unnoticed : .transient, cause: error)
         }
         // Pragmas and prepared statements survive a rollback.
