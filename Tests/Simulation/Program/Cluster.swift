@@ -57,6 +57,8 @@ final class Cluster: @unchecked Sendable {
     /// Whether a member receives the current reports of another one.
     func hearsAnother(_ member: Member) -> Bool {
         guard let engineHost else { return false }
+        // A plug receives the reports as entries of the log, which it does not apply while it waits for space.
+        if case .raft = engine, member.diskFaults.is_full { return false }
         let connected = members.filter { $0.controller != nil && $0.host.isConnected(to: engineHost) }
         let needed = if case .raft = engine { members.count / 2 + 1 } else { 2 }
         return connected.count >= needed && connected.contains { $0 === member } && !member.host.getsNoEntries
