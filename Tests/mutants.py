@@ -317,7 +317,7 @@ MUTANTS = [
     (
         "the observer's clock votes for the silent members",
         REPLICA + "Replica/MemberTable.swift",
-        "isReporting(member) ? offset",
+        "member.extrapolatedMilliseconds < roundsMilliseconds ? offset",
         "ON || @",
         "MemberTableTests/racing",
     ),
@@ -831,8 +831,8 @@ MUTANTS = [
     (
         "a stuck region is promoted",
         "Sources/Holdfast/Commands/FailoverCommand+Execute.swift",
-        "if version >= FailoverCommand.stuckVersion,",
-        "if !ON, version >= FailoverCommand.stuckVersion,",
+        "isStuck = WALState.isStuck(",
+        "isStuck = try !ON && WALState.isStuck(",
         "WALFitnessTests/stuck",
     ),
     (
