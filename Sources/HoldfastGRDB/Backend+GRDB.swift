@@ -56,7 +56,7 @@ extension ReplicatedDatabase.Backend {
 extension DatabaseError {
     fileprivate var cause: ErrorCause {
         switch extendedResultCode {
-        // FTS5 reports this for damage, but also for a write that disagrees with its index in every region.
+        // FTS5 also reports this code for an invalid deletion from an intact index, so it must not mark a region.
         case .SQLITE_CORRUPT_VTAB: .failure
         case .SQLITE_CORRUPT, .SQLITE_NOTADB: .corruption
         case .SQLITE_ABORT, .SQLITE_BUSY, .SQLITE_INTERRUPT, .SQLITE_LOCKED, .SQLITE_PROTOCOL, .SQLITE_SCHEMA:

@@ -5,7 +5,7 @@ internal import ReplayFormat
 internal import ReplayStore
 private import TextFormats
 
-/// The periodic work on a region's database: probing it, expiring request IDs, and warning of unsafe defaults.
+/// The periodic work on a region's database: probing it, expiring request IDs, and warning of volatile defaults.
 struct DatabaseMonitor: Sendable {
     let connection: WALConnection
     let logger: Logger
@@ -89,7 +89,7 @@ struct DatabaseMonitor: Sendable {
         }
     }
 
-    /// Logs each unsafe column once; the check repeats, because a migration can add such columns.
+    /// Logs each column with a volatile default once; the check repeats, because a migration can add such columns.
     private func warnOfDefaults() async {
         var reported = Set(connection.backend.excludedFromComparison)
         await repeating(everyMilliseconds: 60_000, "The defaults of the database's columns cannot be checked; retrying")

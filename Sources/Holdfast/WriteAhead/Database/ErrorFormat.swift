@@ -28,7 +28,7 @@ struct ErrorFormat: Sendable {
         .write: [
             "violates", "constraint failed", "invalid input", "syntax error", "sqlite error 19", "sqlite_constraint",
         ],
-        // FTS5 reports this for damage, but also for a write that disagrees with its index in every region.
+        // FTS5 also reports this code for an invalid deletion from an intact index, so it must not mark a region.
         .failure: ["sqlite_corrupt_vtab"],
         .corruption: [
             "invalid page in block", "index * contains unexpected zero page", "index * contains corrupted page",
@@ -103,7 +103,7 @@ struct ErrorFormat: Sendable {
         text.split { !$0.isLetter && !$0.isNumber && $0 != "_" }
     }
 
-    /// The words after one that stands for the start of the text, which is the label of a SQLSTATE that comes first.
+    /// Splits a description into lowercase words, and prepends an empty one as the label of a leading SQLSTATE.
     ///
     /// The middle of a long text is left out, because it can only be quoted data.
     private static func wordsFromStart(_ text: String) -> [Substring] {

@@ -58,21 +58,21 @@ struct PostgresSession: Sendable {
         return next
     }
 
-    /// Returns this state with the procedure for the reset, if that exists or can be created.
+    /// Returns a copy whose ``reset`` calls the stored procedure, if that exists or can be created.
     func withProcedure(_ query: RegionService.Query) async throws -> Self {
         var next = self
         next.procedure = try await PostgresReset.procedure(query)
         return next
     }
 
-    /// Unlike `session_user`, this ignores `SET SESSION AUTHORIZATION`; the reset ends with the statement.
+    /// The user who has logged in; unlike `session_user`, it is not affected by `SET SESSION AUTHORIZATION`.
     private static func login(_ query: RegionService.Query) async throws -> String {
         try await query("SELECT set_config('session_authorization', NULL, true)").first ?? ""
     }
 
     private static func settings(_ query: RegionService.Query) async throws -> [String: String] {
-        // Only a reset reveals whether a role or a custom setting was SET. This one lasts until the end of the statement,
-        // and the sort makes the server read all values before it.
+        // pg_settings lists neither the role nor custom settings, so the query compares those with their reset values.
+        // Its set_config calls last only for this statement, and the sort reads all current values before they run.
         // PostgreSQL refuses to set temp_buffers again once the session has used a temporary table.
         let rows = try await query(
             """

@@ -93,7 +93,9 @@ final class WALConnection: Sendable {
         }
     }
 
-    /// Classifies an error, which can take a statement; the caller must hold the connection, and then roll back.
+    /// Classifies an error.
+    ///
+    /// This may run a failing statement, so the caller must hold the connection and roll back.
     func cause(of error: any Error) async -> ErrorCause { await health.watching { await backend.cause(of: error) } }
 
     /// Reads which log the database follows and how far it has applied it, without locking that row.
@@ -244,7 +246,7 @@ final class WALConnection: Sendable {
         }
         if known.isPrepared, let session = known.session { return session }
         let dialect = try await SQLDialect { try await self.query($0) }
-        // The session comes first, because its search path and its role apply to the tables.
+        // Restore the session before looking for the tables, because its search path and role decide which are found.
         var session = try await restoredSession(dialect, known)
         state.withLock { $0.session = session }
         // Create a table only if it is missing, because even CREATE TABLE IF NOT EXISTS needs a privilege that the
