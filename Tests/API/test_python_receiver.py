@@ -106,6 +106,21 @@ class SQLiteTest(ProgramTest):
         except holdfast.Unavailable:
             self.assertEqual(post(self.app, batch([1], value="no number")), 422)
 
+    def test_an_outage_while_a_violation_is_handled_does_not_reject_the_write(self) -> None:
+        def fails(connection: Any, entry: holdfast.Entry) -> None:
+            try:
+                connection.execute(self.invalid[0])
+            except (sqlite3.IntegrityError, psycopg.IntegrityError):
+                outages[entry.position]()
+
+        outages = [
+            (self.directory / "missing").read_text,
+            lambda: httpx.HTTPTransport(verify=False).handle_request(httpx.Request("GET", away)),
+            lambda: psycopg.connect(host=str(self.directory)),
+        ]
+        app, away = holdfast.Receiver(self.connect, fails), f"http://127.0.0.1:{free_port()}"
+        self.assertEqual([post(app, batch([n])) for n in range(3)], [503] * 3)
+
     def test_a_batch_does_not_wait_for_ever_behind_another_thread(self) -> None:
         self.enterContext(mock.patch("holdfast._applier.LOCK_SECONDS", 0.01))
         entered, release = threading.Event(), threading.Event()

@@ -42,12 +42,20 @@ def sqlstate(error: BaseException) -> str | None:
 
 
 def is_caused_by_write(error: Exception, outside: BaseException | None) -> bool:
-    """The outermost error with a code decides. An error of the application itself counts as the write's fault."""
-    errors = list(chain(error, outside))
-    for each in errors:
-        if (verdict := _by_code(each)) is not None:
-            return verdict
-    return not isinstance(error, OSError) and not any(map(_is_outage, errors))
+    """The outermost error that has a code or is an outage decides. Any other error counts as the write's fault.
+
+    The inner errors come last, because they include those that `apply` was handling when something else failed.
+    """
+    if isinstance(error, OSError):
+        return False
+    for each in chain(error, outside):
+        # An ORM's error has only a general class, and the driver's error with the code as its cause.
+        for coded in each, each.__cause__:
+            if coded is not None and (verdict := _by_code(coded)) is not None:
+                return verdict
+        if _is_outage(each):
+            return False
+    return True
 
 
 def _by_code(error: BaseException) -> bool | None:
