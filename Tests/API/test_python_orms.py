@@ -15,7 +15,7 @@ import sqlalchemy
 from django.db import connections, models, transaction
 from python_servers import postgres
 from sqlalchemy import orm
-from test_python_receiver import batch, post
+from test_python_receiver import LINKS, batch, post, run_script, scripts
 
 DATABASES: dict[str, str] = {}
 SCHEMA = "CREATE TABLE effects (number INTEGER PRIMARY KEY, value INTEGER UNIQUE CHECK (value > 0))"
@@ -48,6 +48,12 @@ class Effect(Base):
     value: orm.Mapped[int]
 
 
+def enforce_foreign_keys(connection: Any, _: object) -> None:
+    # The pragma has no effect in a transaction, which a connection with autocommit=False always has.
+    pragma = "PRAGMA foreign_keys = ON"
+    connection.executescript(f"COMMIT; {pragma}; BEGIN" if connection.in_transaction else pragma)
+
+
 class ORMChecks:
     """A subclass has `setups`, which yields the name of a database and the receiver's argument for it."""
 
@@ -55,7 +61,7 @@ class ORMChecks:
         for name, source in self.setups():
             self.database = DATABASES[name]
             with self.subTest(source=source), contextlib.closing(python_apps.connect(self.database)) as self.observer:
-                for table in "effects", "holdfast_applied", "holdfast_streams":
+                for table in "effects", "links", "holdfast_applied", "holdfast_streams":
                     self.observer.execute(f"DROP TABLE IF EXISTS {table}")
                 self.observer.execute(SCHEMA)
                 try:
@@ -89,6 +95,16 @@ class ORMChecks:
             body = batch([1]) + batch([2], value="1") + batch([3])
             self.assertEqual((post(self.receiver(source, self.record_unless_present), body)), 200)
             self.assertEqual(self.effects(), [1, 3])
+
+        self.for_each_setup(check)
+
+    def test_a_later_entry_cannot_satisfy_a_deferred_constraint(self) -> None:
+        def check(source: object) -> None:
+            self.observer.execute(LINKS)
+            app = self.receiver(source, run_script)
+            child, parent = "INSERT INTO links VALUES (2, 1)", "INSERT INTO links VALUES (1, NULL)"
+            self.assertEqual(post(app, scripts(child, parent)), 422)
+            self.assertEqual(post(app, scripts("SELECT 1", f"{child}; {parent}")), 200)
 
         self.for_each_setup(check)
 
@@ -132,6 +148,8 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
             ("postgres", "psycopg2", {"isolation_level": "AUTOCOMMIT"}),
         ]:
             engine = sqlalchemy.create_engine(python_apps.sqlalchemy_url(DATABASES[name], driver), **options)
+            if name == "sqlite":
+                sqlalchemy.event.listen(engine, "connect", enforce_foreign_keys)
             yield name, engine
             engine.dispose()
 
@@ -158,6 +176,22 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
             lambda session, _: session.execute(sqlalchemy.text("COMMIT")),
             lambda *call: self.record(self.enterContext(orm.Session(engine)), call[1]),
         ]
+
+    def test_a_search_path_from_a_listener_holds_for_all_entries(self) -> None:
+        def select_tenant(_session: object, _transaction: object, connection: sqlalchemy.Connection) -> None:
+            connection.exec_driver_sql("SET LOCAL search_path = tenant")
+
+        def apply(session: orm.Session, _: object) -> None:
+            seen.append(session.scalar(sqlalchemy.text("SHOW search_path")))
+            session.execute(sqlalchemy.text("SET LOCAL search_path = other"))
+
+        engine, seen = sqlalchemy.create_engine(python_apps.sqlalchemy_url(DATABASES["postgres"], "psycopg2")), []
+        self.addCleanup(engine.dispose)
+        sqlalchemy.event.listen(orm.Session, "after_begin", select_tenant)
+        self.addCleanup(sqlalchemy.event.remove, orm.Session, "after_begin", select_tenant)
+        app = self.receiver(engine, apply)
+        statuses = [post(app, batch(numbers, origin="tenant")) for numbers in ([1, 2], [3])]
+        self.assertEqual((statuses, seen), ([200] * 2, ["tenant"] * 3))
 
     def test_a_commit_beside_a_plain_connection_gets_a_warning(self) -> None:
         engine = sqlalchemy.create_engine("sqlite://")

@@ -1,6 +1,7 @@
 """holdfast.Receiver on SQLite and on PostgreSQL."""
 
 import contextlib
+import itertools
 import json
 import logging
 import random
@@ -23,11 +24,24 @@ from python_servers import WebServer, pgbouncer, postgres
 
 logging.getLogger("holdfast").addHandler(logging.NullHandler())
 
+LINKS = "CREATE TABLE links (id INTEGER PRIMARY KEY, parent INTEGER REFERENCES links DEFERRABLE INITIALLY DEFERRED)"
+
 
 def batch(numbers: Iterable[int], base: int = 0, **fields: object) -> bytes:
     common = {"region": "eu", "origin": "us", "incarnation": 1, "kind": "put", "key": "k", "enqueuedAtMs": 0}
     lines = (common | {"position": n, "sequence": base + n, "value": str(n)} | fields for n in numbers)
     return "".join(json.dumps(line) + "\n" for line in lines).encode()
+
+
+def scripts(*values: str, first: int = 1) -> bytes:
+    """A batch whose values are SQL statements, for `run_script`."""
+    return b"".join(batch([number], value=value) for number, value in enumerate(values, first))
+
+
+def run_script(handle: Any, entry: holdfast.Entry) -> None:
+    execute = handle.cursor().execute if hasattr(handle, "cursor") else handle.connection().exec_driver_sql
+    for statement in entry.value.decode().split("; "):
+        execute(statement)
 
 
 def post(receiver: holdfast.Receiver, body: bytes, **headers: object) -> int:
@@ -89,8 +103,7 @@ class SQLiteTest(ProgramTest):
     def test_the_cause_of_an_error_decides_whether_it_rejects_the_write(self) -> None:
         def fails(connection: Any, entry: holdfast.Entry) -> None:
             try:
-                for statement in entry.value.decode().split("; "):
-                    connection.execute(statement)
+                run_script(connection, entry)
             except Exception as error:
                 if entry.key == b"plain":
                     raise
@@ -120,6 +133,43 @@ class SQLiteTest(ProgramTest):
         ]
         app, away = holdfast.Receiver(self.connect, fails), f"http://127.0.0.1:{free_port()}"
         self.assertEqual([post(app, batch([n])) for n in range(3)], [503] * 3)
+
+    def test_a_batch_is_accepted_only_if_each_entry_could_commit_alone(self) -> None:
+        connection, outcomes = self.connect(), set()
+        defer = "SET CONSTRAINTS ALL DEFERRED"
+        if isinstance(connection, sqlite3.Connection):
+            connection = self.enterContext(contextlib.closing(python_apps.connect(":memory:")))
+            connection.execute("PRAGMA foreign_keys = ON")
+            defer = "PRAGMA defer_foreign_keys = ON"
+        table = LINKS.removesuffix(")") + ", peer INTEGER REFERENCES links DEFERRABLE)"
+        # The database itself is the model: each entry runs in a transaction of its own, on a copy of the table.
+        for name in "links", "model":
+            connection.execute(table.replace("links", name))
+        app = holdfast.Receiver(connection, run_script)
+        rows = [f"INSERT INTO links VALUES ({row})" for row in ("1, NULL, NULL", "2, 1, NULL", "3, NULL, 1")]
+        for number, (steps, cut) in enumerate(itertools.product(itertools.permutations([*rows, defer]), [1, 2])):
+            expected = 200
+            try:
+                for statement in "BEGIN", *steps[:cut], "COMMIT", "BEGIN", *steps[cut:], "COMMIT":
+                    connection.execute(statement.replace("links", "model"))
+            except (sqlite3.IntegrityError, psycopg.IntegrityError):
+                connection.rollback()
+                expected = 422
+            values = "; ".join(steps[:cut]), "; ".join(steps[cut:])
+            self.assertEqual(post(app, scripts(*values, first=2 * number)), expected, values)
+            outcomes.add(expected)
+            for name in "links", "model":
+                connection.execute(f"DELETE FROM {name}")
+        self.assertEqual(outcomes, {200, 422})
+
+    def test_an_old_orphan_does_not_reject_a_write(self) -> None:
+        is_sqlite = isinstance(self.observer, sqlite3.Connection)
+        switch = "PRAGMA foreign_keys = {}" if is_sqlite else "ALTER TABLE links {} TRIGGER ALL"
+        off, on = map(switch.format, ("OFF", "ON") if is_sqlite else ("DISABLE", "ENABLE"))
+        for statement in LINKS, off, "INSERT INTO links VALUES (1, 9)", on:
+            self.observer.execute(statement)
+        app = holdfast.Receiver(self.observer, run_script)
+        self.assertEqual(post(app, scripts("INSERT INTO links VALUES (2, 1)", "INSERT INTO links VALUES (3, 2)")), 200)
 
     def test_a_batch_does_not_wait_for_ever_behind_another_thread(self) -> None:
         self.enterContext(mock.patch("holdfast._applier.LOCK_SECONDS", 0.01))
@@ -297,13 +347,33 @@ class PostgresTest(SQLiteTest):
 
         def observe(connection: Any, _: object) -> None:
             seen.append([connection.execute(f"SHOW {name}").fetchone()[name] for name in names])
+            connection.execute("RESET ALL")
 
         with psycopg.connect(self.database, **options) as connection:
             app = holdfast.Receiver(connection, observe)
             post(app, batch([1]), holdfast_stream="s")
-            post(app, batch([1, 2]), holdfast_stream="s", holdfast_after=1)
+            post(app, batch([1, 2, 3]), holdfast_stream="s", holdfast_after=1)
             observe(connection, None)
-        self.assertEqual(seen, [["on", "7s", "30s"], ["on", "7s", "30s"], ["off", "7s", "0"]])
+        self.assertEqual(seen, [["on", "7s", "30s"]] * 3 + [["off", "7s", "0"]])
+
+    def test_a_tenant_or_a_reset_affects_neither_the_receiver_nor_the_next_entry(self) -> None:
+        self.observer.execute("CREATE ROLE tenant")
+        tenants = "search_path = tenant", "ROLE tenant", "SESSION AUTHORIZATION tenant"
+        changes = [f"SET {scope} {tenant}" for scope in ("LOCAL", "") for tenant in tenants] + [
+            "RESET ALL",
+            "CLOSE ALL",
+        ]
+        insert, count = "INSERT INTO effects SELECT count(*), count(*) FROM effects", 0
+        for threshold, encoding in (0, "UTF8"), (1, "UTF8"), (None, "SQL_ASCII"):
+            connection = psycopg.connect(self.database, prepare_threshold=threshold, client_encoding=encoding)
+            app = holdfast.Receiver(self.enterContext(connection), run_script)
+            for change in changes:
+                body = scripts(change, f"{insert}; {change}", first=2 * count)
+                self.assertEqual(post(app, body, holdfast_stream="s"), 200, (threshold, change))
+                count += 1
+        for change in *changes, "ROLLBACK AND CHAIN":
+            self.assertEqual(post(app, scripts(change, f"{insert}; COMMIT", first=2 * count)), 503, change)
+        self.assertEqual(self.effects(), list(range(count)))
 
     def test_a_frozen_worker_makes_the_others_fail_and_then_loses_its_lock(self) -> None:
         entered, release, threads = threading.Event(), threading.Event(), self.enterContext(ThreadPoolExecutor())
@@ -320,7 +390,7 @@ class PostgresTest(SQLiteTest):
         pooled = self.enterContext(pgbouncer(self.database))
 
         def connect() -> Any:
-            return self.enterContext(contextlib.closing(psycopg.connect(pooled)))
+            return self.enterContext(contextlib.closing(psycopg.connect(pooled, prepare_threshold=0)))
 
         def apply(connection: Any, entry: holdfast.Entry) -> None:
             connection.execute("INSERT INTO effects VALUES (%s, %s)", [entry.position, entry.position])

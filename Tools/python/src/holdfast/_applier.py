@@ -50,26 +50,20 @@ class Applier:
 
     def commit(self, entries: Sequence[Entry], epoch: int, stream: str = "") -> int:
         """Applies the new entries in one transaction, and returns their number."""
-        # A rejection can make a dead letter, so only `apply` and the constraints of its commit can cause one. This has
-        # the new entries only during those two steps.
+        # A rejection can make a dead letter, so this stays empty until the receiver's own statements have succeeded.
         suspects: list[Entry] = []
 
         def work(database: Database, application: Application) -> int:
             _tables.lock(database, epoch)
-            claim = _tables.Claim(database, entries)
-            if claim.new:
-                with database.refusing_commits(), self._stray_writes.watching(), application as apply:
-                    suspects[:] = claim.new
-                    for entry in claim.new:
-                        apply(entry)
-                        database.check_transaction()
-                suspects.clear()
-                # The identities come last, so that no commit inside `apply` could store them without their effects.
-                claim.store()
+            # The receiver's statements come first, because the user's code can change the role or the search path.
+            new = _tables.claim(database, entries)
             if stream and entries:
                 _tables.advance_stream(database, stream, entries[-1].position)
-            suspects[:] = claim.new
-            return len(claim.new)
+            if new:
+                with self._stray_writes.watching(), application as apply:
+                    suspects[:] = new
+                    database.apply_each(apply, new)
+            return len(new)
 
         outside = sys.exception()
         with self._connected():

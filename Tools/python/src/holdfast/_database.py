@@ -29,11 +29,11 @@ class Database(Protocol):
 
     def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None: ...
 
-    def refusing_commits(self) -> AbstractContextManager[object]:
-        """Makes every commit inside the block fail."""
+    def apply_each(self, apply: Callable[[Entry], object], entries: Sequence[Entry]) -> None:
+        """Calls `apply` for each entry, and checks the deferred constraints after each call.
 
-    def check_transaction(self) -> None:
-        """Raises if the user's function has ended the transaction."""
+        A commit inside `apply` fails. If `apply` ends the transaction, this raises before the next entry.
+        """
 
 
 class Source(Protocol):

@@ -66,6 +66,8 @@ class EngineSource:
         # After a failed flush, the session rolls back only to its savepoint, so it never leaves the transaction.
         with _BatchSession(connection, join_transaction_mode="create_savepoint") as session:
             transaction = Session.begin(session)
+            # This runs the listeners of `after_begin`, whose settings must hold for all entries.
+            session.connection()
 
             def apply(entry: Entry) -> None:
                 self._apply(session, entry)

@@ -2,10 +2,12 @@
 
 import contextlib
 import sqlite3
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from ._database import ENDED_TRANSACTION, misuse
+from ._sqlite_foreign_keys import ForeignKeys
+from ._writes import Entry
 
 
 class SQLite:
@@ -44,13 +46,14 @@ class SQLite:
         except sqlite3.ProgrammingError as error:
             raise misuse(f"{error} Give the receiver an open connection with check_same_thread=False.") from error
         cursor.row_factory = None
-        return cursor.execute(statement, parameters).fetchall()
+        cursor.execute(statement, parameters)
+        return cursor.fetchall()
 
     def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
         self._connection.executemany(statement, rows)
 
-    @contextlib.contextmanager
-    def refusing_commits(self) -> Iterator[None]:
+    def apply_each(self, apply: Callable[[Entry], object], entries: Sequence[Entry]) -> None:
+        keys = ForeignKeys(self._connection, self.query) if self.query("PRAGMA foreign_keys") == [(1,)] else None
         # `with connection:` and executescript() commit too.
         is_denied = False
 
@@ -59,14 +62,15 @@ class SQLite:
             is_denied |= action == sqlite3.SQLITE_TRANSACTION
             return sqlite3.SQLITE_DENY if is_denied else sqlite3.SQLITE_OK
 
-        self._connection.set_authorizer(authorize)
         try:
-            yield
+            self._connection.set_authorizer(authorize)
+            for entry in entries:
+                apply(entry)
+                if not self._connection.in_transaction:
+                    raise misuse(ENDED_TRANSACTION)
+                if keys:
+                    keys.check()
         finally:
             self._connection.set_authorizer(None)
             if is_denied:
                 raise misuse(ENDED_TRANSACTION)
-
-    def check_transaction(self) -> None:
-        if not self._connection.in_transaction:
-            raise misuse(ENDED_TRANSACTION)
