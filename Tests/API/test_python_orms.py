@@ -2,8 +2,11 @@
 
 import contextlib
 import multiprocessing
+import re
+import subprocess
 import sys
 import tempfile
+import textwrap
 import unittest
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -13,6 +16,8 @@ import holdfast
 import python_apps
 import sqlalchemy
 from django.db import connections, models, transaction
+from django.test import override_settings
+from harness import ROOT
 from python_servers import postgres
 from sqlalchemy import orm
 from test_python_receiver import LINKS, batch, post, run_script, scripts
@@ -26,9 +31,9 @@ def setUpModule() -> None:
     DATABASES["sqlite"] = f"{unittest.enterModuleContext(tempfile.TemporaryDirectory())}/eu.sqlite"
     DATABASES["postgres"] = unittest.enterModuleContext(postgres())
     aliases = {name: python_apps.django_settings(database) for name, database in DATABASES.items()}
-    django.conf.settings.configure(
-        DATABASES={"default": {}, "manual": aliases["postgres"] | {"AUTOCOMMIT": False}} | aliases
-    )
+    aliases["manual"] = aliases["postgres"] | {"AUTOCOMMIT": False}
+    aliases |= {name: dict(aliases["postgres"]) for name in ("default", "replica")}
+    django.conf.settings.configure(DATABASES=aliases)
     django.setup()
 
     class DjangoEffect(models.Model):
@@ -52,6 +57,13 @@ def enforce_foreign_keys(connection: Any, _: object) -> None:
     # The pragma has no effect in a transaction, which a connection with autocommit=False always has.
     pragma = "PRAGMA foreign_keys = ON"
     connection.executescript(f"COMMIT; {pragma}; BEGIN" if connection.in_transaction else pragma)
+
+
+def output_of(program: str) -> str:
+    """Runs a program in a process of its own, and returns its output together with its errors."""
+    command = [sys.executable, "-B", "-c", textwrap.dedent(program)]
+    options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True, "timeout": 120}
+    return subprocess.run(command, check=False, **options).stdout
 
 
 class ORMChecks:
@@ -193,6 +205,21 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
         statuses = [post(app, batch(numbers, origin="tenant")) for numbers in ([1, 2], [3])]
         self.assertEqual((statuses, seen), ([200] * 2, ["tenant"] * 3))
 
+    def test_another_greenlet_can_use_the_engine_during_a_batch_if_gevent_patches_late(self) -> None:
+        program = f"""
+            import io, warnings, gevent.monkey, holdfast, sqlalchemy
+            engine = sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.QueuePool)
+            def read():
+                with engine.connect() as connection:
+                    connection.exec_driver_sql("SELECT 1")
+            app = holdfast.Receiver(engine, lambda *_: gevent.spawn(read).get())
+            warnings.simplefilter("ignore")
+            gevent.monkey.patch_all()
+            request = {{"REQUEST_METHOD": "POST", "wsgi.input": io.BytesIO({batch([1])}), "wsgi.input_terminated": 1}}
+            app(request, lambda status, _: print(status))
+        """
+        self.assertEqual(output_of(program), "200 OK\n")
+
     def test_a_commit_beside_a_plain_connection_gets_a_warning(self) -> None:
         engine = sqlalchemy.create_engine("sqlite://")
         app = self.receiver(lambda: python_apps.connect(":memory:"), lambda *_: orm_commit())
@@ -242,3 +269,24 @@ class DjangoTest(ORMChecks, unittest.TestCase):
         with self.assertLogs("holdfast") as log:
             post(app, batch([1, 2]))
         self.assertEqual(["through Django" in line for line in log.output], [True])
+
+    def test_a_read_from_a_replica_gets_a_warning_and_the_router_of_the_guide_avoids_it(self) -> None:
+        class AlwaysReplica:
+            def db_for_read(self, model: object, **hints: object) -> str:
+                return "replica"
+
+        def deposit(*_: object) -> None:
+            account = DjangoEffect.objects.get(number=0)
+            account.value += 1
+            account.save(using="default")
+
+        guide, names = (ROOT / "Documentation/Python.md").read_text(), {"transaction": transaction}
+        exec(re.search("class ReplicaRouter[^`]*", guide)[0], names)  # noqa: S102
+        self.observer = self.enterContext(python_apps.connect(DATABASES["postgres"]))
+        self.observer.execute(f"DROP TABLE IF EXISTS effects; {SCHEMA}; INSERT INTO effects VALUES (0, 1)")
+        app = self.receiver(holdfast.DjangoDatabase(), deposit)
+        with override_settings(DATABASE_ROUTERS=[names["ReplicaRouter"]()]), self.assertNoLogs("holdfast"):
+            self.assertEqual((post(app, batch(range(5), origin="router")), self.effects()), (200, [6]))
+        with override_settings(DATABASE_ROUTERS=[AlwaysReplica()]), self.assertLogs("holdfast") as log:
+            post(app, batch([5, 6], origin="router"))
+        self.assertEqual(["'replica'" in line and "router" in line for line in log.output], [True])

@@ -10,7 +10,7 @@ from . import _tables
 from ._causes import is_caused_by_write
 from ._database import LOCK_SECONDS, Application, Database, Source, Value
 from ._errors import Error, Rejected, Unavailable
-from ._stray_writes import StrayWrites
+from ._other_connections import OtherConnections
 from ._writes import Entry
 
 # A commit in this process wakes the batches that wait. Those of other workers are seen only by polling.
@@ -19,8 +19,8 @@ HOLD_SECONDS_MAX = 20
 
 
 class Applier:
-    def __init__(self, source: Source, stray_writes: StrayWrites) -> None:
-        self._source, self._stray_writes = source, stray_writes
+    def __init__(self, source: Source, other_connections: OtherConnections) -> None:
+        self._source, self._other_connections = source, other_connections
         # The lock gives the source to one thread at a time.
         self._lock = threading.Lock()
         self._has_tables = False
@@ -60,7 +60,7 @@ class Applier:
             if stream and entries:
                 _tables.advance_stream(database, stream, entries[-1].position)
             if new:
-                with self._stray_writes.watching(), application as apply:
+                with self._other_connections.watching(), application as apply:
                     suspects[:] = new
                     database.apply_each(apply, new)
             return len(new)

@@ -16,9 +16,9 @@ from ._applier import Applier
 from ._client import Batch
 from ._database import misuse
 from ._errors import Error, Rejected
+from ._other_connections import OtherConnections
 from ._process import PerProcess
-from ._sources import Connectable, DjangoDatabase, source_factory
-from ._stray_writes import StrayWrites
+from ._sources import Connectable, source_factory
 from ._transport import bearer
 from ._writes import Entry, decode_entries, unsigned
 
@@ -58,8 +58,8 @@ class Receiver:
                 raise misuse("'apply' must be a plain function, without 'async' or 'yield'.")
 
         create_source = source_factory(connection, checked_apply)
-        stray_writes = StrayWrites(connection.alias if isinstance(connection, DjangoDatabase) else None)
-        self._applier = PerProcess(lambda: Applier(create_source(), stray_writes))
+        other_connections = OtherConnections(connection)
+        self._applier = PerProcess(lambda: Applier(create_source(), other_connections))
         self._authorization = None if token is None else bearer(token).encode()
         self.asgi = _ASGI(self)
 

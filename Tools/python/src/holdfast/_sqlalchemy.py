@@ -1,10 +1,9 @@
 """Transactions on a SQLAlchemy engine. This module is imported only for an engine, because SQLAlchemy is optional."""
 
 import contextlib
-import threading
 from collections.abc import Callable, Iterator
 
-from sqlalchemy import Connection, Engine, event
+from sqlalchemy import Connection, Engine
 from sqlalchemy.orm import Session, SessionTransaction
 
 from ._connection import database_on
@@ -13,15 +12,11 @@ from ._process import current_process
 from ._writes import Entry
 
 DRIVERS = ("pysqlite", "psycopg", "psycopg2")
-# `pool` is that of the engine whose batch this thread is applying.
-_applying = threading.local()
 
 
 def engine_source_factory(engine: Engine, apply: Apply) -> Callable[[], "EngineSource"]:
     if engine.driver not in DRIVERS or engine.dialect.is_async:
         raise TypeError(f"A receiver needs a synchronous engine with one of {', '.join(DRIVERS)}, not {engine.driver}.")
-    if not event.contains(engine, "begin", _refuse_second_connection):
-        event.listen(engine, "begin", _refuse_second_connection)
     creator = current_process()
 
     def create() -> EngineSource:
@@ -31,11 +26,6 @@ def engine_source_factory(engine: Engine, apply: Apply) -> Callable[[], "EngineS
         return EngineSource(engine, apply)
 
     return create
-
-
-def _refuse_second_connection(connection: Connection) -> None:
-    if connection.engine.pool is getattr(_applying, "pool", None):
-        raise misuse("'apply' must use the session that it is given. Another one is outside the batch's transaction.")
 
 
 class _BatchSession(Session):
@@ -77,12 +67,8 @@ class EngineSource:
                 session.flush()
                 session.expire_all()
 
-            _applying.pool = self._engine.pool
-            try:
-                yield apply
-                transaction.commit()
-            finally:
-                _applying.pool = None
+            yield apply
+            transaction.commit()
 
     def close(self) -> None:
         """Each transaction has returned its connection to the engine, which discards those that have failed."""
