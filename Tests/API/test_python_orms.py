@@ -1,6 +1,7 @@
 """holdfast.Receiver with SQLAlchemy and with Django, on SQLite and on PostgreSQL."""
 
 import contextlib
+import functools
 import multiprocessing
 import re
 import subprocess
@@ -290,3 +291,22 @@ class DjangoTest(ORMChecks, unittest.TestCase):
         with override_settings(DATABASE_ROUTERS=[AlwaysReplica()]), self.assertLogs("holdfast") as log:
             post(app, batch([5, 6], origin="router"))
         self.assertEqual(["'replica'" in line and "router" in line for line in log.output], [True])
+
+    def test_a_failing_callback_affects_neither_its_batch_nor_the_other_callbacks(self) -> None:
+        def check(source: object) -> None:
+            def notify(position: int) -> None:
+                seen.append((position, self.effects()))
+                if position == 1:
+                    raise ValueError("The address is invalid.")
+
+            def apply(connection: Any, entry: holdfast.Entry) -> None:
+                transaction.on_commit(functools.partial(notify, entry.position), connection.alias)
+                self.record(connection, entry)
+
+            app, seen = self.receiver(source, apply), []
+            self.assertEqual(post(app, batch([1, 2], value="1")), 422)
+            with self.assertLogs("holdfast", "ERROR"):
+                self.assertEqual(post(app, batch([1, 2])), 200)
+            self.assertEqual(seen, [(1, [1, 2]), (2, [1, 2])])
+
+        self.for_each_setup(check)

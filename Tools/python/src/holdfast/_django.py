@@ -1,14 +1,18 @@
 """Transactions on a database of Django. This module is imported only for such a database, as Django is optional."""
 
 import contextlib
-from collections.abc import Callable
+import logging
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 from django.db import connections, transaction
 
 from ._connection import database_on
 from ._database import ENDED_TRANSACTION, Application, Apply, Database, Value, misuse
 from ._writes import Entry
+
+logger = logging.getLogger("holdfast")
 
 
 class DjangoSource:
@@ -34,7 +38,7 @@ class DjangoSource:
         if not transaction.get_autocommit(self._alias):
             transaction.commit(self._alias)
             transaction.set_autocommit(True, self._alias)
-        with transaction.atomic(self._alias, durable=True):
+        with transaction.atomic(self._alias, durable=True), _independent_callbacks(connections[self._alias]):
             return work(database, contextlib.nullcontext(self._apply_entry))
 
     def _apply_entry(self, entry: Entry) -> None:
@@ -42,3 +46,28 @@ class DjangoSource:
         # After a swallowed error of the ORM, atomic() would roll back without raising.
         if transaction.get_rollback(self._alias):
             raise misuse(ENDED_TRANSACTION)
+
+
+@contextlib.contextmanager
+def _independent_callbacks(connection: Any) -> Iterator[None]:
+    """Makes the callbacks that the block passes to `on_commit` log their errors instead of raising them.
+
+    An error would make the committed batch look failed, and would skip the callbacks of the other entries. Django's own
+    `robust=True` is not enough, because it fails to log a callback that has no name, such as a partial.
+    """
+    register = connection.on_commit
+
+    def on_commit(func: Callable[[], object], robust: bool = False) -> None:
+        def call() -> None:
+            try:
+                func()
+            except Exception:
+                logger.exception("A callback of on_commit has failed. Its batch has committed, so it is not retried")
+
+        register(call)
+
+    connection.on_commit = on_commit
+    try:
+        yield
+    finally:
+        connection.on_commit = register
