@@ -310,3 +310,14 @@ class DjangoTest(ORMChecks, unittest.TestCase):
             self.assertEqual(seen, [(1, [1, 2]), (2, [1, 2])])
 
         self.for_each_setup(check)
+
+    def test_the_receiver_can_be_closed_at_exit(self) -> None:
+        program = f"""
+            import atexit, django.conf, holdfast
+            django.conf.settings.configure(DATABASES={{"default": {python_apps.django_settings(DATABASES["sqlite"])}}})
+            django.setup()
+            app = holdfast.Receiver(holdfast.DjangoDatabase(), print)
+            atexit.register(app.close)
+            app({{"REQUEST_METHOD": "POST", "CONTENT_LENGTH": "0"}}, lambda status, _: print(status))
+        """
+        self.assertEqual(output_of(program), "200 OK\n")

@@ -29,7 +29,12 @@ class DjangoSource:
         return self._thread.submit(self._run, work).result()
 
     def close(self) -> None:
-        self._thread.submit(connections.close_all).result()
+        try:
+            closing = self._thread.submit(connections.close_all)
+        except RuntimeError:
+            # Python ends the thread, which drops its connections, before it calls the functions of atexit.
+            return
+        closing.result()
 
     def _run(self, work: Callable[[Database, Application], Value]) -> Value:
         with connections[self._alias].cursor() as cursor:
