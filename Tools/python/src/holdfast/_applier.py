@@ -1,6 +1,7 @@
 """Applies the batches of one process, once each and in order."""
 
 import contextlib
+import logging
 import sys
 import threading
 import time
@@ -13,9 +14,12 @@ from ._errors import Error, Rejected, Unavailable
 from ._other_connections import OtherConnections
 from ._writes import Entry
 
+logger = logging.getLogger("holdfast")
+
 # A commit in this process wakes the batches that wait. Those of other workers are seen only by polling.
 POLL_SECONDS = 0.01
 HOLD_SECONDS_MAX = 20
+LISTED_COLUMNS_MAX = 200
 
 
 class Applier:
@@ -24,6 +28,7 @@ class Applier:
         # The lock gives the source to one thread at a time.
         self._lock = threading.Lock()
         self._has_tables = False
+        self._has_checked_schema = False
         # Each commit sets this event and replaces it.
         self._committed = threading.Event()
 
@@ -94,6 +99,9 @@ class Applier:
             if not self._has_tables:
                 self._run(lambda database, _: database.create(_tables.TABLES), is_writing=True)
                 self._has_tables = True
+            if not self._has_checked_schema:
+                self._has_checked_schema = True
+                self._warn_about_generated_columns()
             yield
         except Rejected:
             raise
@@ -103,6 +111,21 @@ class Applier:
             raise Unavailable(f"The receiver cannot commit: {error}", "database") from error
         finally:
             self._lock.release()
+
+    def _warn_about_generated_columns(self) -> None:
+        try:
+            columns = sorted(self._run(lambda database, _: database.generated_columns(), is_writing=False))
+        except Exception:
+            logger.warning("The check for generated keys has failed, and is repeated at the next start", exc_info=True)
+            return
+        if len(columns) > LISTED_COLUMNS_MAX:
+            columns[LISTED_COLUMNS_MAX:] = [f"and {len(columns) - LISTED_COLUMNS_MAX} more"]
+        if columns:
+            logger.warning(
+                "These columns get generated IDs, times or random values, which can differ between regions: %s. "
+                "If 'apply' inserts into their tables, choose the values before you append, and put them in the write.",
+                ", ".join(columns),
+            )
 
     def _disconnect(self) -> None:
         self._has_tables = False

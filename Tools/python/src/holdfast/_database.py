@@ -25,6 +25,9 @@ class Database(Protocol):
     def create(self, tables: Mapping[str, str]) -> None:
         """Creates the missing tables from their names and columns."""
 
+    def generated_columns(self) -> list[str]:
+        """The columns, as `table.column`, whose default comes from a sequence, the clock or a random number."""
+
     def query(self, statement: str, *parameters: object) -> list[Any]: ...
 
     def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None: ...

@@ -44,6 +44,18 @@ INITIALLY_IMMEDIATE = """
     WHERE condeferrable AND has_schema_privilege(connamespace, 'USAGE') AND NOT pg_is_other_temp_schema(connamespace)
     GROUP BY connamespace, conname HAVING NOT bool_or(condeferred)
 """
+# Reading a default needs a lock on its table, for which the batches should not wait.
+GENERATED_COLUMNS = """
+    SET LOCAL lock_timeout = '100ms';
+    SELECT DISTINCT format('%I.%I', relname, attname) FROM pg_class
+    JOIN pg_attribute ON attrelid = pg_class.oid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+    WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND NOT relispartition AND NOT attisdropped AND (
+        attidentity <> '' OR pg_get_expr(adbin, adrelid) ~ (
+            '(nextval|now|timeofday|(clock|statement|transaction)_timestamp|random[a-z_]*|uuid[a-z_]*v[147][a-z]*)[(]'
+            '|CURRENT_(DATE|TIME)|LOCALTIME'
+        )
+    )
+"""
 
 
 def is_psycopg3(connection: object) -> bool:
@@ -75,6 +87,9 @@ class Postgres:
         for name, columns in tables.items():
             if self.query("SELECT to_regclass(?)", name) == [(None,)]:
                 self.query(f"CREATE TABLE IF NOT EXISTS {name} ({columns})")
+
+    def generated_columns(self) -> list[str]:
+        return [name for (name,) in self.query(GENERATED_COLUMNS)]
 
     def query(self, statement: str, *parameters: object) -> list[Any]:
         """Without parameters, this can run several statements in one round trip, and returns the rows of the last."""

@@ -1,6 +1,7 @@
 """The receiver's statements and transactions on SQLite."""
 
 import contextlib
+import re
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
@@ -8,6 +9,18 @@ from typing import Any
 from ._database import ENDED_TRANSACTION, misuse
 from ._sqlite_foreign_keys import ForeignKeys
 from ._writes import Entry
+
+# A virtual table has no root page. It is skipped, because this connection may lack its module.
+DEFAULTS = """
+    SELECT owner.name || '.' || field.name, dflt_value
+    FROM sqlite_master AS owner, pragma_table_info(owner.name) AS field
+    WHERE owner.type = 'table' AND rootpage > 0 AND dflt_value IS NOT NULL
+"""
+# The date and time functions read the clock if their time is 'now' or is omitted.
+VOLATILE = re.compile(
+    r"current_(date|time)|random(blob)?\(|\(.*'now'|(date|time|julianday|unixepoch)\(\)|strftime\('[^']*'\)",
+    re.IGNORECASE,
+)
 
 
 class SQLite:
@@ -39,6 +52,10 @@ class SQLite:
     def create(self, tables: Mapping[str, str]) -> None:
         for name, columns in tables.items():
             self.query(f"CREATE TABLE IF NOT EXISTS {name} ({columns})")
+
+    def generated_columns(self) -> list[str]:
+        # Row IDs are not among them, because a rollback takes them back, even with AUTOINCREMENT.
+        return [str(name) for name, default in self.query(DEFAULTS) if VOLATILE.search(str(default))]
 
     def query(self, statement: str, *parameters: object) -> list[Any]:
         try:
