@@ -1,6 +1,7 @@
 """holdfast.Client against real nodes."""
 
 import ctypes
+import io
 import multiprocessing
 import os
 import pickle
@@ -10,6 +11,7 @@ import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPConnection
 from unittest import mock
 
 import holdfast
@@ -75,6 +77,7 @@ class ClientTest(ProgramTest):
             b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 32\r\n\r\n" + body,
             b"HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n20\r\n" + body + b"\r\n0\r\n\r\n",
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n20\r\n" + body + b"\r\n0\r\n\r\n",
+            b"HTTP/1.1 200\r\ntransfer-encoding:Chunked\r\n\r\n1;a=b\r\n \r\n20\r\n" + body + b"\r\n0\r\nA: b\r\n\r\n",
             b"HTTP/1.0 200 OK\r\n\r\n" + body,
         ]
         listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
@@ -90,7 +93,22 @@ class ClientTest(ProgramTest):
         self.enterContext(ThreadPoolExecutor()).submit(respond)
         self.enterContext(mock.patch("holdfast._transport.FIRST_ATTEMPT_SECONDS", 30))
         client = self.connect(f"http://127.0.0.1:{listener.getsockname()[1]}")
-        self.assertEqual([client.primary().epoch for _ in 2 * forms], [1] * 5 + [2] * 5)
+        self.assertEqual([client.primary().epoch for _ in 2 * forms], [1] * 6 + [2] * 6)
+        # Only the last form has no length, so a truncation of any other must be noticed.
+        truncated = [(form % 1)[:size] for form in forms[:-1] for size in range(len(form % 1))]
+        lengths = [forms[0].replace(b"32", length) for length in (b"", b"-1", b"9" * 19, b"9" * 5000)]
+        for response in *truncated, *lengths, forms[3], b"SSH-2.0\r\n":
+            self.assertRaises(ConnectionError, holdfast._messages.read_response, io.BytesIO(response))
+
+    def test_a_library_that_adds_headers_in_http_client_does_not_affect_an_append(self) -> None:
+        end_headers = HTTPConnection.endheaders
+
+        def traced(connection: HTTPConnection, *arguments: object, **options: object) -> None:
+            connection.putheader("traceparent", "00")
+            end_headers(connection, *arguments, **options)
+
+        with mock.patch.object(HTTPConnection, "endheaders", traced):
+            self.assertEqual(self.client.append("eu", WRITE)[0].accepted, 1)
 
     def test_a_refusal_after_a_lost_response_leaves_the_outcome_unknown(self) -> None:
         proxy = self.lossy_proxy((503, {}, b""), then="/fail?region=us&to=ap&force=true")

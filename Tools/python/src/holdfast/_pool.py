@@ -1,21 +1,18 @@
 """The keep-alive connections of one process to one replica."""
 
 import contextlib
-import functools
-import http.client
 import select
 import ssl
 import time
 from typing import Any
 
-from ._messages import END_OF_HEAD, Response, request_head
+from ._messages import Head, read_response, request_head
 from ._route import Route
 
 # A firewall or a load balancer can drop an idle connection without telling either side.
 IDLE_CONNECTIONS_MAX, IDLE_SECONDS_MAX = 64, 5
 # The timeout applies to each piece, so a large body gets through a slow link.
 PIECE_BYTES = 64 << 10
-NETWORK_ERRORS = (OSError, http.client.HTTPException)
 
 
 class NotConnected(Exception):
@@ -28,7 +25,6 @@ class Pool:
     def __init__(self, route: Route) -> None:
         self._route = route
         self._idle: list[_Connection] = []
-        self._head = functools.lru_cache(lambda method, path: request_head(method, route.prefix + path, route.headers))
 
     def close(self) -> None:
         with contextlib.suppress(IndexError):
@@ -36,8 +32,9 @@ class Pool:
                 self._idle.pop().close()
 
     def request(self, method: str, path: str, body: bytes, seconds: float) -> tuple[int, bytes]:
-        """Returns the status and the body of the response. Raises `NotConnected`, or one of `NETWORK_ERRORS`."""
-        head = b"%b%d%b" % (self._head(method, path), len(body), END_OF_HEAD)
+        """Returns the status and the body of the response. Raises `NotConnected` or `OSError`."""
+        headers = self._route.headers | {"Content-Length": str(len(body))}
+        head = request_head(method, self._route.prefix + path, headers)
         connection = self._take(seconds)
         try:
             response, content = connection.exchange(head + body)
@@ -46,7 +43,7 @@ class Pool:
             # The idle connections have probably failed too, and each of them would cost another attempt.
             self.close()
             raise
-        if not response.will_close and len(self._idle) < IDLE_CONNECTIONS_MAX:
+        if response.keeps_alive and len(self._idle) < IDLE_CONNECTIONS_MAX:
             self._idle.append(connection)
         else:
             connection.close()
@@ -61,7 +58,7 @@ class Pool:
             return connection
         try:
             return _Connection(self._route.connect(seconds))
-        except NETWORK_ERRORS as error:
+        except OSError as error:
             raise NotConnected from error
 
 
@@ -80,15 +77,14 @@ class _Connection:
         poll.register(self.socket, select.POLLIN)
         return not poll.poll(0)
 
-    def exchange(self, request: bytes) -> tuple[Response, bytes]:
+    def exchange(self, request: bytes) -> tuple[Head, bytes]:
         try:
             for start in range(0, len(request), PIECE_BYTES):
                 self.socket.sendall(request[start : start + PIECE_BYTES])
         except (ConnectionError, ssl.SSLEOFError):
             # A server may refuse a request before it has read the body. Its response or its TLS alert says why.
             pass
-        with Response(self.socket) as response:
-            response.begin()
-            content = response.read()
+        with self.socket.makefile("rb") as file:
+            response = read_response(file)
         self._used = time.monotonic()
-        return response, content
+        return response

@@ -1,7 +1,6 @@
 """Opens sockets to one replica: directly or through a proxy, and with or without TLS."""
 
 import contextlib
-import http.client
 import io
 import socket
 import ssl
@@ -9,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote, urlsplit
 
+from ._messages import read_head, request_head
 from ._proxy import port_of, proxy_for, proxy_headers
 
 
@@ -47,12 +47,9 @@ class Route:
             raise
 
     def _open_tunnel(self, connection: socket.socket, login: dict[str, str]) -> None:
-        # HTTPConnection.set_tunnel cannot use TLS to the proxy itself.
-        proxy = http.client.HTTPConnection("")
-        proxy.sock = connection
-        proxy.request("CONNECT", self._host_and_port, headers={"Host": self._host_and_port} | login)
-        with http.client.HTTPResponse(connection) as response:
-            response.begin()
+        connection.sendall(request_head("CONNECT", self._host_and_port, {"Host": self._host_and_port} | login))
+        with connection.makefile("rb") as file:
+            response = read_head(file)
         if response.status != 200:
             raise ConnectionError(f"The proxy has refused the connection with {response.status}")
 
