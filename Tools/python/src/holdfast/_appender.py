@@ -65,7 +65,6 @@ class _Group:
         self.calls: list[_Call] = []
         self.size, self.sender = 0, threading.get_ident()
         self.running = threading.Lock()
-        self.running.acquire()
 
 
 class Appender:
@@ -77,30 +76,30 @@ class Appender:
 
     def __init__(self, transport: Transport, numbering: Numbering) -> None:
         self._transport, self._numbering = transport, numbering
-        self._lock, self._turn = threading.Lock(), threading.Lock()
+        self._lock = threading.Lock()
+        # The latest request holds this lock until it has ended.
+        self._turn = threading.Lock()
         # The group that still takes calls, for each path, which contains the epoch.
         self._open: dict[str, _Group] = {}
         self._stale_path = ""
 
     def append(self, path: str, writes: list[Write]) -> list[Receipt]:
         call, own = _Call(writes), _Group()
-        try:
+        # Unlike a `finally` block, `with` releases a lock wherever a signal handler raises.
+        with own.running:
             if (group := self._join(path, call, own)) is own:
                 with self._taking_turns():
                     self._close(path, own)
                     if len(own.calls) == 1:
                         return self._send_alone(path, call)
                     self._send_together(path, own.calls)
-            else:
-                # The waiting threads wake one after another, which is faster than all of them competing for the GIL.
-                with group.running:
-                    pass
-        finally:
-            if own.calls:
-                self._close(path, own)
-                own.running.release()
+        # The waiting threads wake one after another, which is faster than all of them competing for the GIL.
+        with group.running:
+            pass
         if call.receipts is not None:
             return call.receipts
+        # An interrupted sender may have left its group open.
+        self._close(path, group)
         with self._taking_turns():
             return self._send_alone(path, call)
 
@@ -121,12 +120,12 @@ class Appender:
 
     @contextlib.contextmanager
     def _taking_turns(self) -> Iterator[None]:
-        has_turn = self._turn.acquire(timeout=TURN_SECONDS)
-        try:
+        """Waits for the previous request. Each has its own lock, so one that is never released delays only the next."""
+        turn = threading.Lock()
+        with turn:
+            previous, self._turn = self._turn, turn
+            previous.acquire(timeout=TURN_SECONDS)
             yield
-        finally:
-            if has_turn:
-                self._turn.release()
 
     def _send_alone(self, path: str, call: _Call) -> list[Receipt]:
         resumes = (call.failure, call.began) if call.failure else None
@@ -142,6 +141,8 @@ class Appender:
     def _send_together(self, path: str, calls: Sequence[_Call]) -> None:
         # This remains if an exception such as KeyboardInterrupt ends the sender's call.
         failure: Error | None = OutcomeUnknown("A request was interrupted.", "outcomeUnknown")
+        for call in calls:
+            call.failure = failure
         try:
             with self._numbered(path, calls) as body:
                 seconds = self._transport.first_attempt_seconds
@@ -153,7 +154,6 @@ class Appender:
         except Error as error:
             # A refusal may concern only another caller's writes.
             failure = None if isinstance(error, (Rejected, Full)) else error
-        finally:
             for call in calls:
                 call.failure = failure
 
@@ -168,9 +168,10 @@ class Appender:
             yield b"[%b]" % b",".join([call.body(self._numbering.origin) for call in calls])
         except (Rejected, Full) as error:
             if _is_conclusive(error, is_stale):
-                self._numbering.give_back(numbers)
+                # In this order, an interrupt cannot leave a call with numbers that another one will get.
                 for call in new:
                     call.numbers = range(0)
+                self._numbering.give_back(numbers)
             if isinstance(error, StaleEpoch):
                 self._stale_path = path
             raise

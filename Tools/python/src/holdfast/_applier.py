@@ -5,7 +5,7 @@ import logging
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 
 from . import _tables
 from ._causes import is_caused_by_write
@@ -25,8 +25,8 @@ LISTED_COLUMNS_MAX = 200
 class Applier:
     def __init__(self, source: Source, other_connections: OtherConnections) -> None:
         self._source, self._other_connections = source, other_connections
-        # The lock gives the source to one thread at a time.
-        self._lock = threading.Lock()
+        # The lock gives the source to one thread at a time. It is an RLock, because that knows its owner.
+        self._lock = threading.RLock()
         self._has_tables = False
         self._has_checked_schema = False
         # Each commit sets this event and replaces it.
@@ -38,12 +38,15 @@ class Applier:
 
     def wait_for(self, stream: str, position: int, patience: float) -> bool:
         """Returns whether the stream has reached the position; gives up after `patience` seconds without progress."""
+
+        def read() -> int:
+            return self._run(lambda database, _: _tables.stream_position(database, stream), is_writing=False)
+
         started = progressed = time.monotonic()
         known = -1
         while True:
-            with self._connected():
-                committed = self._committed
-                current = self._run(lambda database, _: _tables.stream_position(database, stream), is_writing=False)
+            committed = self._committed
+            current = self._with_source(read)
             if current >= position:
                 return True
             now = time.monotonic()
@@ -70,8 +73,8 @@ class Applier:
                     database.apply_each(apply, new)
             return len(new)
 
-        outside = sys.exception()
-        with self._connected():
+        def write() -> int:
+            outside = sys.exception()
             try:
                 count = self._run(work, is_writing=True)
             except Exception as error:
@@ -80,8 +83,10 @@ class Applier:
                 where = f"positions {suspects[0].position} to {suspects[-1].position} of region '{suspects[0].region}'"
                 raise Rejected(f"Rolled back {where}: {type(error).__name__}: {error}", "applyFailed") from error
             committed, self._committed = self._committed, threading.Event()
-        committed.set()
-        return count
+            committed.set()
+            return count
+
+        return self._with_source(write)
 
     def _run(self, work: Callable[[Database, Application], Value], *, is_writing: bool) -> Value:
         def in_transaction(database: Database, application: Application) -> Value:
@@ -90,11 +95,20 @@ class Applier:
 
         return self._source.run(in_transaction)
 
-    @contextlib.contextmanager
-    def _connected(self) -> Iterator[None]:
-        """Takes the source, and creates the tables. After a failure of the database, the next call connects again."""
-        if not self._lock.acquire(timeout=LOCK_SECONDS):
+    def _with_source(self, action: Callable[[], Value]) -> Value:
+        # A signal handler can raise just after acquire() has succeeded, so only the lock knows whether it is held.
+        try:
+            if self._lock.acquire(timeout=LOCK_SECONDS):
+                return self._with_tables(action)
             raise Unavailable(f"The receiver has been busy with another batch for {LOCK_SECONDS} s.", "database")
+        finally:
+            try:
+                self._lock.release()
+            except RuntimeError:
+                pass
+
+    def _with_tables(self, action: Callable[[], Value]) -> Value:
+        """After a failure of the database, the next call connects again."""
         try:
             if not self._has_tables:
                 self._run(lambda database, _: database.create(_tables.TABLES), is_writing=True)
@@ -102,15 +116,13 @@ class Applier:
             if not self._has_checked_schema:
                 self._has_checked_schema = True
                 self._warn_about_generated_columns()
-            yield
+            return action()
         except Rejected:
             raise
         except Exception as error:
             with contextlib.suppress(Exception):
                 self._disconnect()
             raise Unavailable(f"The receiver cannot commit: {error}", "database") from error
-        finally:
-            self._lock.release()
 
     def _warn_about_generated_columns(self) -> None:
         try:

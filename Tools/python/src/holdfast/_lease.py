@@ -74,11 +74,12 @@ class Lease:
             message = f"Region '{self.region}' wrote nothing: its lease is not running. Use 'with', or call start()."
             raise NotPrimary(message, "notLeader")
         keeper = keepers.get()
-        epoch = keeper.begin_write(wait)
+        write = object()
         try:
-            yield epoch
+            yield keeper.begin_write(write, wait)
         finally:
-            keeper.end_write()
+            # This is one atomic call, so an exception from a signal handler cannot leave the write registered.
+            keeper.writes.discard(write)
 
 
 def _now() -> float:
@@ -112,25 +113,28 @@ class _Keeper:
         self._process = 1 + secrets.randbits(52)
         self._timeouts = 0
         self._stopped, self._fork_barrier = threading.Event(), ForkBarrier()
-        # The condition guards the fields below it.
-        self._changed = threading.Condition()
+        # The blocks of `Lease.write` that are running. They are added under the lock.
+        self.writes: set[object] = set()
+        # The lock guards the fields below it. It is taken directly, because `with` on a condition runs Python code, in
+        # which an exception from a signal handler would leak the lock.
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
         self.response: _Response | None = None
         self._failure: Exception | None = None
         # The epoch of the last usable lease, and the time until which a write may begin.
         self._epoch, self._until = 0, 0.0
-        self._writes = 0
         self._thread = threading.Thread(target=self._run, name="holdfast-lease", daemon=True)
         self._thread.start()
 
     def stop(self) -> None:
-        with self._changed:
+        with self._lock:
             self._stopped.set()
             self._changed.notify_all()
         self._thread.join()
 
-    def begin_write(self, wait: float | None) -> int:
+    def begin_write(self, write: object, wait: float | None) -> int:
         deadline = _now() + (NODE_WAIT_SECONDS if wait is None else wait)
-        with self._changed:
+        with self._lock:
             while self._stopped.is_set() or _now() >= self._until:
                 response, left = self.response, deadline - _now()
                 is_elsewhere = response and response.primary.region != self._region and response.closing is None
@@ -138,12 +142,8 @@ class _Keeper:
                 if left <= 0 or is_elsewhere or (needs_receiver and wait is None) or self._stopped.is_set():
                     raise self._refusal()
                 self._changed.wait(min(left, 60))
-            self._writes += 1
+            self.writes.add(write)
             return self._epoch
-
-    def end_write(self) -> None:
-        with self._changed:
-            self._writes -= 1
 
     def _refusal(self) -> Error:
         response = self.response
@@ -200,12 +200,12 @@ class _Keeper:
                 self._timeouts += 1
             if self._failure is None:
                 logger.warning("A lease request failed; retrying: %s", error, exc_info=not isinstance(error, Error))
-            with self._changed:
+            with self._lock:
                 self._failure = error
             return None
         if self._failure:
             logger.warning("The lease requests of region '%s' succeed again.", self._region)
-        with self._changed:
+        with self._lock:
             self.response, self._failure, self._timeouts = response, None, 0
             is_new_epoch = response.primary.epoch != self._epoch
             # The previous primary's writes would overwrite newer ones, so a backlog voids the lease. Once it is gone,
@@ -220,8 +220,8 @@ class _Keeper:
         return response
 
     def _has_drained(self) -> bool:
-        with self._changed:
-            if self._writes:
+        with self._lock:
+            if self.writes:
                 return False
         try:
             return self._is_drained()
