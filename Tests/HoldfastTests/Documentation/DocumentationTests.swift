@@ -32,6 +32,34 @@ import Testing
         }
     }
 
+    @Test("the README shows what the tool prints for the store of its first example") func inspection() async throws {
+        let directory = try TemporaryDirectory()
+        try await Printed.$current.withValue(Printed()) { try await readme1(directory.path) }
+        let store = directory.appending("store")
+        let readme = try String(contentsOf: Tool.source("README.md"), encoding: .utf8)
+        let start = try #require(readme.range(of: "```console\n"))
+        let session = String(readme[start.upperBound...].prefix { $0 != "`" })
+        var subcommands: [String] = []
+        for step in session.components(separatedBy: "$ holdfast ").dropFirst() {
+            let lines = step.components(separatedBy: "\n")
+            var arguments = lines[0].components(separatedBy: " ").map { $0 == "./store" ? store : $0 }
+            subcommands.append(arguments[0])
+            // The README shows a terminal, where tables are the default.
+            if arguments[0] != "dump" { arguments += ["--format", "table"] }
+            let outcome = try await Tool.runBeside(arguments)
+            let printed = Self.masked(outcome.output.replacing(store, with: "./store"))
+            let shown = Self.masked(lines.dropFirst().joined(separator: "\n"))
+            #expect(outcome.status == 0, "\(outcome.errorOutput)")
+            #expect(printed == shown, "\(outcome.output)")
+        }
+        #expect(subcommands == ["dump", "check", "compact"])
+    }
+
+    /// Masks the store's ID, times, assigned sequence numbers and sizes, which vary, and removes the whitespace.
+    private static func masked(_ output: String) -> String {
+        output.replacing(/[0-9a-f\-]{36}|\d{13,}|[\d.]+ \w*B/, with: "_").filter { !$0.isWhitespace }
+    }
+
     @Test("the table of metrics lists every metric, and no others") func metrics() throws {
         let named = MetricName.allCases.map(\.rawValue) + ToolMetricName.allCases.map(\.rawValue)
         #expect(Set(named).count == named.count)

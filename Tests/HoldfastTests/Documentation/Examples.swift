@@ -6,15 +6,16 @@ import HoldfastTesting
 func readme1(_ directory: String) async throws {
     let controller = try await RegionFailoverController.openOrCreate(
         at: directory + "/store",
-        configuration: FailoverConfiguration(local: "us-east-1", regions: ["us-east-1", "eu-west-1", "ap-northeast-1"])
+        configuration: FailoverConfiguration(local: "us", regions: ["us", "eu", "ap"])
     )
 
-    // eu-west-1 cannot be reached. When append returns, the write survives a crash and a power cut.
-    try await controller.append(key: "user:7", value: "blue", to: "eu-west-1")
+    // Once append returns, the write survives a crash or a power failure.
+    try await controller.append(key: "user:7", value: "blue", to: "eu")
+    try await controller.append(key: "user:7", value: "blue", to: "ap")
 
-    // eu-west-1 is back: everything it missed, in order. A batch comes again until you acknowledge it, also after a crash.
-    for try await batch in controller.batches(for: "eu-west-1") {
-        for entry in batch.entries { print("\(entry.position): \(entry.write.keyText) = \(entry.write.valueText)") }
+    // Replay what eu has missed. A batch is redelivered until you acknowledge it, even after a restart.
+    for try await batch in controller.batches(for: "eu") {
+        print(batch.entries.map(\.write.keyText))  // ["user:7"]
         try await batch.acknowledge()
     }
     await controller.close()
@@ -204,6 +205,7 @@ func testing1(_ directory: String) async throws {
 /// Every example, with the file that it stands in.
 let examples: [Example] = [
     Example(name: "readme1", file: "README.md", run: readme1),
+    Example(name: "readme2", file: "README.md", source: "ReplicationExamples.swift", run: readme2),
     Example(name: "gettingStarted1", file: "Documentation/GettingStarted.md", run: gettingStarted1),
     Example(name: "gettingStarted2", file: "Documentation/GettingStarted.md", run: gettingStarted2),
     Example(name: "failover1", file: "Documentation/Failover.md", run: failover1),

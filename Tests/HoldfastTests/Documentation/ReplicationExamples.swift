@@ -33,3 +33,24 @@ func raftApply1(_ directory: String) async throws {
     await running.value
     for replica in members { await replica.stateMachine.close() }
 }
+
+func readme2(_ directory: String) async throws {
+    let stateMachine = try await FailoverStateMachine.open(at: directory + "/state", cluster: Array("orders".utf8))
+    let plug = RaftPlug(stateMachine, options: ReplicaOptions(name: "n1"))
+
+    let engine = try MemoryEngine()
+    let callbacks = MemoryEngine.Callbacks(
+        apply: { entry, index in plug.apply(entry, at: index) },
+        snapshot: { file in try plug.snapshot(to: file) },
+        restore: { file in try plug.restore(from: file) }
+    )
+    try engine.start(0, callbacks)
+    plug.connect { entry in try await engine.propose(entry) }
+
+    let replicated = ReplicatedController(plug)
+    try await replicated.configure(FailoverConfiguration(local: "us", regions: ["us", "eu"]))
+    try await replicated.append(key: "user:7", value: "blue", to: "eu")
+    print(try await replicated.head(of: "eu", .linearizable).map(\.write.keyText))  // ["user:7"]
+    await engine.end()
+    await plug.close()
+}
