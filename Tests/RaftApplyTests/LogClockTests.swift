@@ -18,7 +18,7 @@ import Testing
     @Test("a leap counts only as far as a majority confirms it") func leap() {
         time.advance(milliseconds: Self.hour)
         #expect(elapsed == 2000)
-        clock.agree(on: Self.start + 60_000 - clock.steadyMilliseconds)
+        clock.agree(on: Self.start + 60_000 - clock.steadyMilliseconds, peers: nil)
         #expect(elapsed == 60_000)
     }
 
@@ -37,7 +37,37 @@ import Testing
         for second in 1...20 as ClosedRange<Int64> {
             time.advance(milliseconds: 1000)
             #expect(elapsed == 1000 * second)
-            clock.agree(on: time.wallMilliseconds - Self.hour - clock.steadyMilliseconds)
+            clock.agree(on: time.wallMilliseconds - Self.hour - clock.steadyMilliseconds, peers: nil)
+        }
+    }
+
+    @Test("while a member is dead, a clock that is wrong and too fast gains only seconds", arguments: [-hour, hour])
+    func deadMember(error: Int64) {
+        func report(_ member: String, at milliseconds: Int64) -> MemberReport {
+            var report = MemberReport(member: member, syncedIndex: 0)
+            report.health = MemberHealth(wallMs: Self.start + milliseconds)
+            return report
+        }
+        var table = MemberTable(ReplicaOptions(name: "own"))
+        for trueTime in stride(from: 1000, through: 60_000 as Int64, by: 1000) {
+            time.advance(milliseconds: 2000)
+            let now = clock.steadyMilliseconds
+            let reports = [report("running", at: trueTime), report("dead", at: 0)]
+            table.update(reports, now: now, time: clock.now.time, isComplete: true)
+            let majority = table.agreedOffset(own: time.wallMilliseconds + error - now, votesMin: 1)
+            clock.agree(on: majority, peers: table.peerOffset)
+            #expect((0...5000).contains(elapsed - trueTime))
+        }
+    }
+
+    @Test("the leads of successive wrong clocks do not add up") func successiveFaults() {
+        for second in 1...60 as ClosedRange<Int64> {
+            // In turn, this member's clock is too fast, the other running member's is behind, and both are right.
+            let phase = second / 5 % 3
+            time.advance(milliseconds: phase == 0 ? 2000 : 1000)
+            let other = Self.start + 1000 * second - (phase == 1 ? Self.hour : 0) - clock.steadyMilliseconds
+            clock.agree(on: other, peers: other)
+            #expect((0...3000).contains(elapsed - 1000 * second))
         }
     }
 }

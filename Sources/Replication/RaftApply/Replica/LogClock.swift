@@ -19,8 +19,8 @@ final class LogClock: Sendable {
         var shown: Timestamp
         /// The offset of the log's time.
         var offset: Int64
-        /// The offset of the majority's wall clocks; nil while it is not known.
-        var agreedOffset: Int64?
+        /// The offsets between which the wall clocks place the true time; nil while they are not known.
+        var agreed: ClosedRange<Int64>?
         /// By how much the log's time is known to be ahead of those clocks, for example because they were set back.
         var skew: Int64 = 0
     }
@@ -68,25 +68,36 @@ final class LogClock: Sendable {
         }
     }
 
-    /// Sets the time that a majority of the wall clocks has reached, as an offset from ``steadyMilliseconds``.
-    func agree(on offset: Int64?) {
+    /// Bounds the log's time by the members' wall clocks, which are given as offsets from ``steadyMilliseconds``.
+    ///
+    /// - Parameters:
+    ///   - majority: The time that a majority has reached, to which the log's time jumps forward.
+    ///   - peers: The earliest clock of the other reporting members. If it is later than `majority`, that depends on
+    ///     this member's clock, directly or through the vote of a silent member. It then cannot show whether that
+    ///     clock is too fast, so `peers` sets the upper bound.
+    func agree(on majority: Int64?, peers: Int64?) {
         state.withLock { state in
             let now = steady(&state)
-            state.agreedOffset = offset
-            guard let offset else { return }
-            // A member with a fast clock gains one slack, and old reports make the majority seem up to two more behind.
-            // A larger difference means that the majority's clocks are behind the log, and waiting for them would stop
-            // the failure detector.
-            let isBehind = state.shown.milliseconds - (now + offset + state.skew) > 4 * slackMilliseconds
-            let skew = max(0, state.offset - offset)
-            state.skew = isBehind ? skew : min(state.skew, skew)
+            state.agreed = majority.map { $0...max($0, peers ?? $0) }
+            guard let latest = state.agreed?.upperBound else { return }
+            // A member with a fast clock gains one slack, and old reports make the others seem up to two more behind.
+            // A larger difference means that their clocks are behind the log, and waiting for them would stop the
+            // failure detector.
+            let leadMax = 4 * slackMilliseconds
+            let lead = max(0, state.offset - latest)
+            if state.shown.milliseconds - (now + latest + state.skew) > leadMax {
+                state.skew = lead
+            } else {
+                // A small lead must not remain as skew, or each further wrong clock could add one slack to it.
+                state.skew = lead > leadMax ? min(state.skew, lead) : 0
+            }
             state.offset = boundedOffset(state)
         }
     }
 
     private func boundedOffset(_ state: State) -> Int64 {
-        guard let agreed = state.agreedOffset else { return state.offset }
-        return min(max(state.offset, agreed), agreed + state.skew + slackMilliseconds)
+        guard let agreed = state.agreed else { return state.offset }
+        return min(max(state.offset, agreed.lowerBound), agreed.upperBound + state.skew + slackMilliseconds)
     }
 
     /// The time for a proposal, and how far it is ahead of the last applied entry.

@@ -104,10 +104,11 @@ package struct MemberTable: Sendable {
         wasComplete = isComplete
     }
 
-    /// The reports of the members that are not gone; if three rounds take longer than the limit, those are awaited.
-    var live: [MemberReport] {
-        members.filter { $0.silentMilliseconds <= max(Self.silentMillisecondsMax, roundsMilliseconds) }.map(\.report)
-    }
+    /// The silence after which a member is gone; if three rounds take longer than the usual limit, those are awaited.
+    private var goneMilliseconds: Int64 { max(Self.silentMillisecondsMax, roundsMilliseconds) }
+
+    /// The reports of the members that are not gone.
+    var live: [MemberReport] { members.filter { $0.silentMilliseconds <= goneMilliseconds }.map(\.report) }
 
     /// Whether the observer is the only running member.
     ///
@@ -155,6 +156,15 @@ package struct MemberTable: Sendable {
         }
         offsets.sort(by: >)
         return offsets.dropFirst(max(offsets.count / 2 + 1, votesMin) - 1).first
+    }
+
+    /// The earliest wall clock of the other members that are reporting, as an offset; nil if all of them are gone.
+    ///
+    /// If the observer's clock is too fast, all reports can seem late, so the newest one counts in any case.
+    var peerOffset: Int64? {
+        guard let newest = others.map(\.extrapolatedMilliseconds).min(), newest <= goneMilliseconds else { return nil }
+        return others.filter { $0.extrapolatedMilliseconds <= max(newest, roundsMilliseconds) }
+            .compactMap(\.offsets.last).min()
     }
 
     /// By how many milliseconds a member's wall clock is ahead of the median; nil if that cannot be judged yet.

@@ -76,7 +76,8 @@ extension Replica {
             condition.noteBacklog(applied: applied, now: now)
             let table = condition.table
             if isComplete, table.isAlone { clock.acceptPauses() }
-            clock.agree(on: table.agreedOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin))
+            let agreed = table.agreedOffset(own: wall - clock.steadyMilliseconds, votesMin: votesMin)
+            clock.agree(on: agreed, peers: table.peerOffset)
             admission.withLock { $0.update(table.live) }
             return table
         }
