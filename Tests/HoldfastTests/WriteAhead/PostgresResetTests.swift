@@ -110,6 +110,23 @@ struct PostgresResetTests {
         }
     }
 
+    @Test("the loss of the language shows at the next write, and not only after a reconnect") func language()
+        async throws
+    {
+        try await withDatabase { place in
+            let admin = try DatabaseConnection(place)
+            try admin.run("GRANT CREATE ON SCHEMA public TO first")
+            let service = try Service(place + " user=first")
+            try await service.write("SELECT 1")
+            #expect(service.sent.withLock { $0 }.contains { $0.hasPrefix("CALL ") })
+            try admin.run("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC")
+            let error = await #expect(throws: (any Error).self) { try await service.write("SELECT 1") }
+            #expect(String(describing: error).contains("permission denied for language plpgsql"))
+            try admin.run("GRANT USAGE ON LANGUAGE plpgsql TO first")
+            #expect(try await service.write("SELECT 'applied'") == "applied")
+        }
+    }
+
     @Test("after a reconnect, it keeps the settings for the same user, and takes those of another one") func reconnect()
         async throws
     {

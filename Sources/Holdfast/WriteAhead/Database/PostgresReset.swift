@@ -29,10 +29,16 @@ enum PostgresReset {
 
     private static let parameters = ["own_names", "own_values", "own_statements", "own_objects", "empty_tables"]
     /// The checks come first, because deferred triggers must see the settings of their own write.
+    ///
+    /// PostgreSQL checks the privilege for the language only in a block, which a session uses after each error. Without
+    /// the same check here, a region that has lost the privilege would seem healthy, and fail at its next reconnect.
     private static let body = """
         DECLARE stale TEXT; BEGIN
         SET CONSTRAINTS ALL IMMEDIATE; EXECUTE 'CLOSE ALL'; RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL;
         FOR i IN 1 .. cardinality(own_names) LOOP stale := set_config(own_names[i], own_values[i], false); END LOOP;
+        IF NOT has_language_privilege('plpgsql', 'USAGE') THEN
+            RAISE insufficient_privilege USING MESSAGE = 'permission denied for language plpgsql';
+        END IF;
         FOR stale IN \(preparedStatements) LOOP
             IF stale <> ALL (own_statements) THEN EXECUTE format('DEALLOCATE %I', stale); END IF;
         END LOOP;
