@@ -46,6 +46,7 @@ import Testing
         let other = ReplicatedController(replicas.replicas[1])
         let conflict = await error { try await other.append([write(5, incarnation: 9, "other")], to: "eu") }
         #expect(conflict?.code == .identityConflict && conflict?.count == 17 && conflict?.index == 0)
+        #expect(conflict?.position == 17 && conflict?.epoch == nil)
         #expect(try await other.append([write(5), write(6)], to: "eu").duplicates == [0, 1])
         #expect(await error { try await other.append([write(4)], to: "eu") }?.code == .identityBelowFloor)
         // The version stays after a restart, and raising it again changes nothing.

@@ -45,7 +45,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         public static var needsResync: Self { Self(.needsResync) }
         /// The caller's epoch is out of date because the acting primary has changed.
         ///
-        /// Nothing changed. ``HoldfastError/count`` is the current epoch.
+        /// Nothing changed. ``HoldfastError/epoch`` is the current epoch.
         public static var staleEpoch: Self { Self(.staleEpoch) }
         /// A configuration or a name is not valid; ``HoldfastError/field`` names the invalid setting or argument.
         ///
@@ -71,7 +71,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
         /// The write at ``HoldfastError/index`` has the same identity as a different write.
         ///
         /// The other write is in the same call, or is queued for ``HoldfastError/region`` at position
-        /// ``HoldfastError/count``. None of the call's writes was queued.
+        /// ``HoldfastError/position``. None of the call's writes was queued.
         public static var identityConflict: Self { Self(.identityConflict) }
         /// The call refers to a position that the queue has not assigned to an entry yet.
         ///
@@ -314,11 +314,18 @@ public struct HoldfastError: Error, Sendable, Hashable {
         get { details.attempted }
         set { details.attempted = newValue }
     }
-    /// A number of writes, the current epoch, or the position of a queued write, depending on ``code``.
+    /// A number of writes, such as those that a region has yet to receive.
+    ///
+    /// For the codes that have an ``epoch`` or a ``position``, it has the same value as that property.
     public var count: UInt64? {
         get { details.count }
         set { details.count = newValue }
     }
+    /// The current epoch, for ``Code/staleEpoch``.
+    public var epoch: UInt64? { code == .staleEpoch ? count : nil }
+    /// The position of the queued write for ``Code/identityConflict``, and the last position that the queue has
+    /// assigned for ``Code/positionOutOfRange``.
+    public var position: UInt64? { code == .identityConflict || code == .positionOutOfRange ? count : nil }
     /// The name of the limit, or of the invalid part of the configuration.
     public var field: String? {
         get { details.field }

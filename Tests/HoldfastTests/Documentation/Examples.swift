@@ -54,7 +54,7 @@ func gettingStarted2(_ directory: String) async throws {
     do throws(HoldfastError) {
         try await controller.append(key: "user:7", value: "Ada", to: "ap-south-1", ifEpoch: 1)
     } catch {
-        print(error.code, error.count ?? 0)  // staleEpoch 2
+        print(error.code, error.epoch ?? 0)  // staleEpoch 2
     }
 
     // The old primary answers again, and has received its queue.

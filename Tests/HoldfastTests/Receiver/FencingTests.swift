@@ -11,6 +11,7 @@ import Testing
         #expect(try epoch.admit(3) == false)
         let stale = #expect(throws: HoldfastError.self) { try epoch.admit(2) }
         #expect(stale?.code == .staleEpoch && stale?.count == 3)
+        #expect(stale?.epoch == 3 && stale?.position == nil)
         let none = #expect(throws: HoldfastError.self) { try epoch.admit(0) }
         #expect(none?.code == .invalidConfiguration && none?.field == "epoch")
         #expect(epoch.highest == 3)

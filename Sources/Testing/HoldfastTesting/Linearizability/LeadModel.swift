@@ -156,7 +156,7 @@ extension LeadModel.Outcome {
     public init?(_ error: HoldfastError) {
         switch error.code {
         case .staleEpoch:
-            guard let epoch = error.count else { return nil }
+            guard let epoch = error.epoch else { return nil }
             self = .staleEpoch(epoch)
         case .unknownRegion, .illegalTransition, .noSecondaryAvailable, .replayPending, .needsResync:
             self = .refused(error.code)

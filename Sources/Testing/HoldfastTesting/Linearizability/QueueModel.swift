@@ -173,7 +173,7 @@ extension QueueModel.Outcome {
     ///
     /// Leave a call with such an error out of the history.
     public init?(_ error: HoldfastError) {
-        guard error.code == .positionOutOfRange, let last = error.count else { return nil }
+        guard error.code == .positionOutOfRange, let last = error.position else { return nil }
         self = .outOfRange(last: last)
     }
 }
