@@ -2,12 +2,13 @@ public import RegionFailover
 public import ReplayFormat
 public import ReplayStore
 
-/// The operations that ``RegionFailoverController`` and RaftApply's `ReplicatedController` have in common.
+/// The administrative operations that ``RegionFailoverController`` and RaftApply's `ReplicatedController` share.
 ///
-/// Code written against `some DeploymentController` works with either, so a service can start with a single store and
-/// move to replicas later. Each call throws ``HoldfastError``. The codes listed for a call mean that it was refused and
-/// has changed nothing. A call can also throw errors of the store, such as `closed`, `poisoned` and `ioFailed`, or of a
-/// replicated log, such as `outcomeUnknown`.
+/// Appends, heartbeats and reads of the queues are not part of this protocol; call those on the concrete type.
+///
+/// Each call throws ``HoldfastError``. The codes listed for a call mean that it was refused and has changed nothing. A
+/// call can also throw errors of the store, such as `closed`, `poisoned` and `ioFailed`, or of a replicated log, such
+/// as `outcomeUnknown`.
 public protocol DeploymentController: Sendable {
     /// Demotes the acting primary, and promotes the best secondary.
     ///
