@@ -57,7 +57,7 @@ extension Requeue {
         }
     }
 
-    /// Decodes the fields of an `append`; nil if it has neither of the two.
+    /// Decodes the fields `moved` and `requeued` of an `append` request; nil if it has neither.
     init?(members: JSONFields) throws(JSONError) {
         let moved = try members.optional("moved", JSONFields.self)
         let requeued = try members.optional("requeued", [JSONFields].self)

@@ -142,7 +142,8 @@ final class Connection: Sendable {
     /// Records a call that got no response, and replaces the client if the member has been unresponsive for too long.
     ///
     /// The old client shuts down gracefully, because one of its calls may be waiting for a slow operation such as a
-    /// defragmentation. It is cancelled once no call can be left, or it would retry an unresolvable name for ever.
+    /// defragmentation. It is cancelled after the longest timeout of a call, because it would otherwise keep retrying a
+    /// name that does not resolve.
     private func noteSilence(_ live: Live, since began: ContinuousClock.Instant) {
         let isOver = state.withLock { state in
             guard state.live?.client === live.client else { return false }

@@ -140,7 +140,7 @@ import HoldfastGRDB
 
     /// Applies a random log with a new connection for each write, and again in groups on one connection.
     ///
-    /// `own`: A write that needs what the application has set up on its connection.
+    /// `own`: A write that fails if the reset has removed the session state that `connect` sets up.
     private func check(_ seed: UInt64, _ schema: String, _ idioms: [String], own: String, _ connect: Connect)
         async throws
     {

@@ -206,7 +206,7 @@ struct Move: AsyncParsableCommand, Interruptible {
         )
     }
 
-    /// The fields of the plan and of the result that say what the target does not get.
+    /// The output fields, for both the plan and the result, that count the entries which stay in the source.
     private func stayingFields(_ plan: MovePlan, _ dead: UInt64, _ needsResync: Bool) -> [Field] {
         [
             Field("undecided", plan.undecided, as: "stay, order unknown").only(if: plan.undecided > 0),

@@ -13,8 +13,9 @@ struct MoveIdentities {
     private let targetQueue: UInt32
     /// The origin that `--as-new` gives to the moved writes; nil if the writes keep their identities.
     private let newOrigin: RegionID?
-    /// What `--as-new` adds to a position to get a sequence number: for the entries up to ``receivedThrough``, which
-    /// must get the same identities again, and for all others.
+    /// With `--as-new`, an entry's sequence number is its position plus one of these offsets.
+    ///
+    /// The entries up to ``receivedThrough`` keep the offset of the earlier move, so that the target deduplicates them.
     private var offsets: (received: UInt64, others: UInt64)
 
     /// `last`: The last entry to move, whose time sets the new identities apart from those of any other history.

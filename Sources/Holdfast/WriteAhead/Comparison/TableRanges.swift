@@ -130,7 +130,7 @@ struct TableRanges {
 
     // MARK: Growth
 
-    /// Returns the key after which a pass continues, which is beyond the rows that were appended since it got here.
+    /// Returns the key after which a pass continues, skipping the rows that were appended while it read this table.
     ///
     /// Otherwise a pass would never leave a table that grows faster than it is read. The same holds for the rows of one
     /// device in a table with the key `(device, time)`. So `ends[n]` is the last key that shared its first `n` columns

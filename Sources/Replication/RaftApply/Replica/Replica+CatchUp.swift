@@ -121,7 +121,7 @@ extension Replica {
         } catch {
             progress.withLock { $0.missingSnapshot = newest?.index ?? 0 }
             guard error.isOutage else { throw error }
-            // The wait for a new snapshot must not hide why the previous one was of no use.
+            // While the replica waits for a newer snapshot, the status keeps the error of the last transfer.
             let isWaiting = newest?.index ?? 0 < index
             if !Task.isCancelled, !isWaiting || snapshotFailure == nil { noteTransferFailure(error.message) }
             return false

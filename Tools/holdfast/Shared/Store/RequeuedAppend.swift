@@ -4,7 +4,7 @@ import TextFormats
 
 /// Appends writes that have been in a queue before, and tells the store as much about them as it understands.
 final class RequeuedAppend: Sendable {
-    /// How many of the newest fields the store has refused, as a service of an earlier release does.
+    /// How many of the fields `requeued` and `moved`, in that order, to omit because an older service rejects them.
     private let unknownFields = Lock(0)
     /// The origin of writes without an identity for a service that cannot record them, and how many it has numbered.
     ///
