@@ -70,9 +70,10 @@ struct Check: ParsableCommand {
         if !report.findings.isEmpty { try Format.table.print(rows: Self.firstOfEach(report.findings).map(\.fields)) }
         let style = Style()
         let verdict = report.isClean ? style.green("clean") : style.red("damaged")
-        let read =
-            level != .quick ? ", \(report.blocks) blocks and \(report.entries) entries" : " and the ends of the queues"
-        try Output().print(["\(verdict): \(report.regions) regions\(read) were checked (\(level.rawValue))"])
+        let regions = counted(UInt64(report.regions), "region")
+        let contents = "\(counted(UInt64(report.blocks), "block")) and \(counted(report.entries, "entry", "entries"))"
+        let read = level != .quick ? ", \(contents)" : " and the ends of the queues"
+        try Output().print(["\(verdict): \(regions)\(read) were checked (\(level.rawValue))"])
     }
 }
 
