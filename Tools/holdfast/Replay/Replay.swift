@@ -17,7 +17,7 @@ struct Replay: AsyncParsableCommand {
               no response  the region is unreachable: the batch is retried
               408, 421, 425, 429, 499, 502-504, 507, 509, 520-530, 598, 599
                            unavailable: retried after Retry-After (at most 5 minutes)
-              401-407, 410, 411, 414, 415, 417, 426, 431, 494-497, 501, 505, 511
+              401-407, 410, 411, 414, 415, 417, 426, 431, 494-497, 501, 505, 508, 511
                            wrong credentials, proxy, path or headers: also retried
               3xx          the region has moved: the replay exits with code 1 and reports
                            the new address, but does not follow the redirect
