@@ -51,6 +51,10 @@ class Admission(NamedTuple):
     worker: int
 
 
+def form(order: str) -> dict[str, object]:
+    return {"item": f"tea {order}", "count": 1 + int(order) % 999}
+
+
 class GuideTest(ProgramTest):
     def test_the_guide_shows_the_tested_services(self) -> None:
         guide, examples = (ROOT / "Documentation/Python.md").read_text(), ROOT / "Examples/Replicas"
@@ -111,9 +115,7 @@ class ServiceTest(ProgramTest):
                 while not done.wait(0.1):
                     order, earlier = str(next(self.numbers)), len(self.acknowledged)
                     with contextlib.suppress(httpx.TransportError):
-                        response = client.put(
-                            f"http://127.0.0.1:{port}/orders/{order}", json={"item": "tea", "count": 1}
-                        )
+                        response = client.put(f"http://127.0.0.1:{port}/orders/{order}", json=form(order))
                         responses[port] = response.text
                         self.assertIn(response.status_code, (200, 503))
                         if response.is_success:
@@ -213,6 +215,9 @@ class ServiceTest(ProgramTest):
         )
         self.assertEqual(others, [applied, applied])
         self.assertEqual([order for order, count in collections.Counter(applied).items() if count > 1], [])
+        rows = [(order, *form(order).values()) for order in applied]
+        for database in self.databases.values():
+            self.assertCountEqual(database.execute("SELECT * FROM orders").fetchall(), rows)
         places = [applied.index(order) for order, _ in self.acknowledged]
         for place, (order, earlier) in zip(places, self.acknowledged):
             self.assertGreater(place, max(places[:earlier], default=-1), f"{order} has overtaken an earlier order")
