@@ -43,7 +43,8 @@ class Receiver:
 
     `apply(connection, entry)` makes your change. With an engine, its first argument is a `Session`. It runs once for
     each new entry, in the transaction that records the identities of the batch, so it must not commit. If it raises,
-    the whole batch is rolled back and sent again.
+    the whole batch is rolled back and sent again. It must be deterministic, so take IDs, times and random values from
+    the entry.
 
     With `token`, requests need the header `Authorization: Bearer TOKEN`. Without it, anyone who can connect can write.
     """
