@@ -18,7 +18,8 @@ from harness import ROOT, free_port, until
 USER = "nobody" if os.getuid() == 0 else None
 LISTEN = {
     "gunicorn": "--bind 127.0.0.1:{} --no-control-socket",
-    "uvicorn": "--port {}",
+    # By default, uvicorn kills a worker that takes 5 s to start, as one with a tracing agent can on a busy machine.
+    "uvicorn": "--port {} --timeout-worker-healthcheck 60",
     "uwsgi": "--http-socket 127.0.0.1:{}",
 }
 
@@ -36,7 +37,8 @@ class WebServer:
         program, *words = command.split()
         words += [*LISTEN[program].format(port).split(), "--workers", "2"]
         self._command = [sys.executable, "-B", pathlib.Path(sys.executable).with_name(program), *words]
-        self._environment = os.environ | environment | {"PYTHONPATH": f"{ROOT}/Tests/API:{ROOT}/Examples/Replicas"}
+        paths = filter(None, [os.environ.get("PYTHONPATH"), f"{ROOT}/Tests/API", f"{ROOT}/Examples/Replicas"])
+        self._environment = os.environ | environment | {"PYTHONPATH": ":".join(paths)}
         directory.mkdir(exist_ok=True)
         self.start()
 

@@ -12,7 +12,8 @@ import Testing
 )
 struct APITests {
     private static func modules() throws -> [String] {
-        try FileManager.default.contentsOfDirectory(atPath: Tool.source("Tests/API").path).sorted()
+        if let module = ProcessInfo.processInfo.environment["HOLDFAST_API_MODULE"] { return [module] }
+        return try FileManager.default.contentsOfDirectory(atPath: Tool.source("Tests/API").path).sorted()
             .compactMap { $0.wholeMatch(of: /(test_\w+)\.py/).map { String($0.1) } }
     }
 
