@@ -1,18 +1,20 @@
 """The keep-alive connections of one process to one replica."""
 
 import contextlib
+import http.client
 import select
 import ssl
 import time
 from typing import Any
 
-from ._messages import Head, read_response, request_head
+from ._messages import Response, read_response, request_head
 from ._route import Route
 
 # A firewall or a load balancer can drop an idle connection without telling either side.
 IDLE_CONNECTIONS_MAX, IDLE_SECONDS_MAX = 64, 5
 # The timeout applies to each piece, so a large body gets through a slow link.
 PIECE_BYTES = 64 << 10
+NETWORK_ERRORS = (OSError, http.client.HTTPException)
 
 
 class NotConnected(Exception):
@@ -32,12 +34,12 @@ class Pool:
                 self._idle.pop().close()
 
     def request(self, method: str, path: str, body: bytes, seconds: float) -> tuple[int, bytes]:
-        """Returns the status and the body of the response. Raises `NotConnected` or `OSError`."""
+        """Returns the status and the body of the response. Raises `NotConnected`, or one of `NETWORK_ERRORS`."""
         headers = self._route.headers | {"Content-Length": str(len(body))}
         head = request_head(method, self._route.prefix + path, headers)
         connection = self._take(seconds)
         try:
-            response, content = connection.exchange(head + body)
+            response = connection.exchange(head + body)
         except BaseException:
             connection.close()
             # The idle connections have probably failed too, and each of them would cost another attempt.
@@ -47,7 +49,7 @@ class Pool:
             self._idle.append(connection)
         else:
             connection.close()
-        return response.status, content
+        return response.status, response.body
 
     def _take(self, seconds: float) -> "_Connection":
         with contextlib.suppress(IndexError):
@@ -58,7 +60,7 @@ class Pool:
             return connection
         try:
             return _Connection(self._route.connect(seconds))
-        except OSError as error:
+        except NETWORK_ERRORS as error:
             raise NotConnected from error
 
 
@@ -77,7 +79,7 @@ class _Connection:
         poll.register(self.socket, select.POLLIN)
         return not poll.poll(0)
 
-    def exchange(self, request: bytes) -> tuple[Head, bytes]:
+    def exchange(self, request: bytes) -> Response:
         try:
             for start in range(0, len(request), PIECE_BYTES):
                 self.socket.sendall(request[start : start + PIECE_BYTES])

@@ -48,10 +48,9 @@ class Route:
 
     def _open_tunnel(self, connection: socket.socket, login: dict[str, str]) -> None:
         connection.sendall(request_head("CONNECT", self._host_and_port, {"Host": self._host_and_port} | login))
-        with connection.makefile("rb") as file:
-            response = read_head(file)
-        if response.status != 200:
-            raise ConnectionError(f"The proxy has refused the connection with {response.status}")
+        with connection.makefile("rb") as file, read_head(file) as response:
+            if response.status != 200:
+                raise ConnectionError(f"The proxy has refused the connection with {response.status}")
 
 
 class _NestedTLS:
