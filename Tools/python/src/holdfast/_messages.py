@@ -41,7 +41,8 @@ def read_response(file: BufferedReader) -> Response:
     if (head, len(buffered)) in _known_heads:
         return Response(200, buffered, keeps_alive=True)
     with read_head(file) as parsed:
-        keeps_alive = parsed.version == 11 and "close" not in parsed.getheader("Connection", "").lower()
+        options = parsed.getheader("Connection", "").lower()
+        keeps_alive = "close" not in options if parsed.version == 11 else "keep-alive" in options
         response = Response(parsed.status, parsed.read(), keeps_alive)
     if buffered and response == (200, buffered, True) and parsed.getheader("Content-Length"):
         if len(_known_heads) >= KNOWN_HEADS_MAX:
