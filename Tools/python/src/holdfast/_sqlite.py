@@ -3,10 +3,10 @@
 import contextlib
 import re
 import sqlite3
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from ._database import ENDED_TRANSACTION, misuse
+from ._database import ENDED_TRANSACTION, Application, misuse
 from ._sqlite_foreign_keys import ForeignKeys
 from ._writes import Entry
 
@@ -69,7 +69,7 @@ class SQLite:
     def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None:
         self._connection.executemany(statement, rows)
 
-    def apply_each(self, apply: Callable[[Entry], object], entries: Sequence[Entry]) -> None:
+    def apply_each(self, apply: Application, entries: Sequence[Entry]) -> None:
         keys = ForeignKeys(self._connection, self.query) if self.query("PRAGMA foreign_keys") == [(1,)] else None
         # `with connection:` and executescript() commit too.
         is_denied = False
@@ -81,12 +81,15 @@ class SQLite:
 
         try:
             self._connection.set_authorizer(authorize)
+            self.query("SAVEPOINT holdfast_batch")
             for entry in entries:
                 apply(entry)
                 if not self._connection.in_transaction:
                     raise misuse(ENDED_TRANSACTION)
                 if keys:
                     keys.check()
+            # This fails if SQLite has rolled back by itself, and a savepoint in `apply` has begun another transaction.
+            self.query("RELEASE holdfast_batch")
         finally:
             self._connection.set_authorizer(None)
             if is_denied:

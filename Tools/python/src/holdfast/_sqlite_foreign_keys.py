@@ -6,6 +6,7 @@ if the count is not zero. A temporary table with a collation of ours reveals tha
 run. Without that optimisation in SQLite, the check would be slow but still correct.
 """
 
+import os
 import sqlite3
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -39,11 +40,22 @@ class ForeignKeys:
         self._query("UPDATE temp.holdfast_child SET parent = 'parent'")
         _has_compared.set(False)
         self._query("UPDATE temp.holdfast_child SET parent = NULL")
-        if _has_compared.get() and self._query("SELECT 1 FROM pragma_foreign_key_check LIMIT 1"):
+        if _has_compared.get() and self._scan_confirms():
             raise sqlite3.IntegrityError("FOREIGN KEY constraint failed at the end of an entry")
         # Setting the pragma discards all prepared statements, even if its value stays the same.
         if self._query("PRAGMA defer_foreign_keys") == [(1,)]:
             self._query("PRAGMA defer_foreign_keys = OFF")
+
+    def _scan_confirms(self) -> bool:
+        # With another text_factory, the names are bytes.
+        schemas = [os.fsdecode(name).replace('"', '""') for _, name, _ in self._query("PRAGMA database_list")]
+        try:
+            return any(self._query(f'PRAGMA "{name}".foreign_key_check') for name in schemas)
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
+                raise
+            # A malformed key in any table prevents the scan, so the count decides alone.
+            return True
 
 
 def _compare(first: str, second: str) -> int:
