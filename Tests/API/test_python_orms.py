@@ -184,15 +184,16 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
             lambda session, _: session.commit(),
             lambda session, _: session.begin(),
             lambda session, _: session.rollback(),
+            lambda session, _: (session.rollback(), session.connection().commit()),
             lambda session, _: session.close(),
             lambda session, _: session.connection().commit(),
             lambda session, _: session.execute(sqlalchemy.text("COMMIT")),
             lambda *call: self.record(self.enterContext(orm.Session(engine)), call[1]),
         ]
 
-    def test_a_search_path_from_a_listener_holds_for_all_entries(self) -> None:
+    def test_a_listener_selects_the_tenant_of_each_entry(self) -> None:
         def select_tenant(_session: object, _transaction: object, connection: sqlalchemy.Connection) -> None:
-            connection.exec_driver_sql("SET LOCAL search_path = tenant")
+            connection.exec_driver_sql(f"SET search_path = tenant{len(seen)}")
 
         def apply(session: orm.Session, _: object) -> None:
             seen.append(session.scalar(sqlalchemy.text("SHOW search_path")))
@@ -203,8 +204,8 @@ class SQLAlchemyTest(ORMChecks, unittest.TestCase):
         sqlalchemy.event.listen(orm.Session, "after_begin", select_tenant)
         self.addCleanup(sqlalchemy.event.remove, orm.Session, "after_begin", select_tenant)
         app = self.receiver(engine, apply)
-        statuses = [post(app, batch(numbers, origin="tenant")) for numbers in ([1, 2], [3])]
-        self.assertEqual((statuses, seen), ([200] * 2, ["tenant"] * 3))
+        statuses = [post(app, batch(numbers, origin="tenant")) for numbers in ([1, 2], [2, 3])]
+        self.assertEqual((statuses, seen), ([200] * 2, ["tenant0", "tenant1", "tenant2"]))
 
     def test_another_greenlet_can_use_the_engine_during_a_batch_if_gevent_patches_late(self) -> None:
         program = f"""

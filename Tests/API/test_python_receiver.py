@@ -391,6 +391,12 @@ class PostgresTest(SQLiteTest):
         for change in *changes, "ROLLBACK AND CHAIN":
             self.assertEqual(post(app, scripts(change, f"{insert}; COMMIT", first=2 * count)), 503, change)
         self.assertEqual(self.effects(), list(range(count)))
+        # Even a commit that gets past the guard does not make the rest of its batch count as applied.
+        self.assertEqual([post(app, scripts("CLOSE ALL; COMMIT", insert, first=2 * count)) for _ in "12"], [503] * 2)
+
+    def test_a_batch_fails_if_a_signal_handler_closes_the_receiver_before_the_commit(self) -> None:
+        with mock.patch("holdfast._tables.advance_stream", lambda *_: self.app.close()):
+            self.assertEqual((post(self.app, batch([1]), holdfast_stream="s"), self.effects()), (503, []))
 
     def test_a_locked_table_with_a_generated_key_does_not_fail_the_first_batch(self) -> None:
         self.observer.execute("CREATE TABLE notes (id serial)")

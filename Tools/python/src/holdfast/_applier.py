@@ -58,20 +58,23 @@ class Applier:
 
     def commit(self, entries: Sequence[Entry], epoch: int, stream: str = "") -> int:
         """Applies the new entries in one transaction, and returns their number."""
-        # A rejection can make a dead letter, so this stays empty until the receiver's own statements have succeeded.
+        # A rejection can make a dead letter, so this is empty while the receiver works on its own tables.
         suspects: list[Entry] = []
 
         def work(database: Database, application: Application) -> int:
             _tables.lock(database, epoch)
-            # The receiver's statements come first, because the user's code can change the role or the search path.
-            new = _tables.claim(database, entries)
+            claim = _tables.Claim(database, entries)
+            if claim.new:
+                with self._other_connections.watching():
+                    suspects[:] = claim.new
+                    database.apply_each(application, claim.new)
+                    suspects.clear()
+                # This comes last, so that a commit which gets past the guard cannot mark unapplied entries as applied.
+                claim.store()
             if stream and entries:
                 _tables.advance_stream(database, stream, entries[-1].position)
-            if new:
-                with self._other_connections.watching(), application as apply:
-                    suspects[:] = new
-                    database.apply_each(apply, new)
-            return len(new)
+            suspects[:] = claim.new
+            return len(claim.new)
 
         def write() -> int:
             outside = sys.exception()

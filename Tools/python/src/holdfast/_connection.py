@@ -41,9 +41,14 @@ class ConnectionSource:
         if self._connection is None:
             check_connection(connection := self._connect())
             self._connection = connection
-        application = contextlib.nullcontext(functools.partial(self._apply, self._connection))
-        with self._transaction():
-            return work(database_on(self._connection), application)
+        connection = self._connection
+        try:
+            with self._transaction():
+                return work(database_on(connection), functools.partial(self._apply, connection))
+        finally:
+            # A signal handler can call close() at any point. psycopg then skips the commit without raising.
+            if self._connection is not connection:
+                raise misuse("It was closed during the batch.")
 
     def _transaction(self) -> contextlib.AbstractContextManager[object]:
         connection = self._connection

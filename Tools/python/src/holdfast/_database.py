@@ -9,8 +9,8 @@ from ._writes import Entry
 
 Value = TypeVar("Value")
 Apply = Callable[[Any, Entry], object]
-# Inside its block, the function that it yields calls the user's `apply` for one entry.
-Application = AbstractContextManager[Callable[[Entry], object]]
+# Calls the user's `apply` for one entry.
+Application = Callable[[Entry], object]
 
 # How long a batch waits for a lock that another thread or worker holds.
 LOCK_SECONDS = 5
@@ -32,7 +32,7 @@ class Database(Protocol):
 
     def execute_many(self, statement: str, rows: Sequence[Sequence[object]]) -> None: ...
 
-    def apply_each(self, apply: Callable[[Entry], object], entries: Sequence[Entry]) -> None:
+    def apply_each(self, apply: Application, entries: Sequence[Entry]) -> None:
         """Calls `apply` for each entry, and checks the deferred constraints after each call.
 
         A commit inside `apply` fails. If `apply` ends the transaction, this raises before the next entry.

@@ -44,7 +44,7 @@ class DjangoSource:
             transaction.commit(self._alias)
             transaction.set_autocommit(True, self._alias)
         with transaction.atomic(self._alias, durable=True), _independent_callbacks(connections[self._alias]):
-            return work(database, contextlib.nullcontext(self._apply_entry))
+            return work(database, self._apply_entry)
 
     def _apply_entry(self, entry: Entry) -> None:
         self._apply(connections[self._alias], entry)

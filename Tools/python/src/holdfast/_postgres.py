@@ -5,11 +5,11 @@ Nothing here relies on an earlier transaction, because a pooler such as PgBounce
 
 import contextlib
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from ._causes import chain, sqlstate
-from ._database import ENDED_TRANSACTION, LOCK_SECONDS, misuse
+from ._database import ENDED_TRANSACTION, LOCK_SECONDS, Application, misuse
 from ._writes import Entry
 
 SCHEMA_LOCK = int.from_bytes(b"holdfast")
@@ -38,7 +38,9 @@ STATE = f"""
     SELECT txid_current(), EXISTS (SELECT FROM pg_cursors WHERE name = 'holdfast_guard'),
     {", ".join(f"current_setting('{name}')" for name in RESTORED)}
 """
-# No statement returns the constraints to their declared modes. So all are deferred, and these are made immediate again.
+HAS_DEFERRED = "EXISTS (SELECT FROM pg_constraint WHERE condeferred)"
+# No statement returns the constraints to their declared modes. So if any is initially deferred, all are deferred, and
+# these are made immediate again.
 INITIALLY_IMMEDIATE = """
     SELECT format('%s.%I', connamespace::regnamespace, conname) FROM pg_constraint
     WHERE condeferrable AND has_schema_privilege(connamespace, 'USAGE') AND NOT pg_is_other_temp_schema(connamespace)
@@ -118,9 +120,12 @@ class Postgres:
         # The constructor of the cursor would refuse a connection that a tracing agent has wrapped in a proxy.
         return self._connection.cursor(cursor_factory=sys.modules["psycopg2"].extensions.cursor)
 
-    def apply_each(self, apply: Callable[[Entry], object], entries: Sequence[Entry]) -> None:
-        [(transaction, _, *settings)] = self.query(f"{GUARD}; SET CONSTRAINTS ALL DEFERRED; {STATE}")
-        has_immediate = True
+    def apply_each(self, apply: Application, entries: Sequence[Entry]) -> None:
+        [(transaction, _, *settings, has_deferred)] = self.query(f"{GUARD}; {STATE}, {HAS_DEFERRED}")
+        check, has_immediate = "SET CONSTRAINTS ALL IMMEDIATE", has_deferred
+        if has_deferred:
+            check += "; SET CONSTRAINTS ALL DEFERRED"
+            self.query(check)
         for entry in entries:
             # If the database has such constraints, their names are read for each entry, because an entry can drop one.
             has_immediate = has_immediate and self._restore_immediate_constraints()
@@ -130,7 +135,7 @@ class Postgres:
                 if self._is_end_of_transaction(error):
                     raise misuse(ENDED_TRANSACTION) from error
                 raise
-            self._end_entry(transaction, settings)
+            self._end_entry(check, transaction, settings)
         self.query("CLOSE holdfast_guard")
 
     def _restore_immediate_constraints(self) -> bool:
@@ -145,12 +150,12 @@ class Postgres:
             return True
         return any(sqlstate(each) == UNKNOWN_SETTING and "holdfast_guard" in str(each) for each in chain(error))
 
-    def _end_entry(self, transaction: int, settings: list[str]) -> None:
+    def _end_entry(self, check: str, transaction: int, settings: list[str]) -> None:
         """Checks the deferred constraints, and restores the settings. That usually takes one round trip."""
         if self._connection.info.transaction_status != IN_TRANSACTION:
             raise misuse(ENDED_TRANSACTION)
         # The check comes first, because deferred triggers must see the settings of their own entry.
-        [state] = self.query(f"SET CONSTRAINTS ALL IMMEDIATE; SET CONSTRAINTS ALL DEFERRED; {STATE}")
+        [state] = self.query(f"{check}; {STATE}")
         current_transaction, has_guard, *current_settings = state
         if current_transaction != transaction:
             raise misuse(ENDED_TRANSACTION)

@@ -1,7 +1,7 @@
 """Transactions on a SQLAlchemy engine. This module is imported only for an engine, because SQLAlchemy is optional."""
 
-import contextlib
-from collections.abc import Callable, Iterator
+import functools
+from collections.abc import Callable
 
 from sqlalchemy import Connection, Engine
 from sqlalchemy.orm import Session, SessionTransaction
@@ -28,7 +28,7 @@ def engine_source_factory(engine: Engine, apply: Apply) -> Callable[[], "EngineS
     return create
 
 
-class _BatchSession(Session):
+class _EntrySession(Session):
     def begin(self, nested: bool = False) -> SessionTransaction:
         if not nested:
             raise misuse("'apply' already runs in a transaction. For a savepoint, use session.begin_nested().")
@@ -49,25 +49,16 @@ class EngineSource:
             if connection.dialect.name != "sqlite" and getattr(driver, "autocommit", False):
                 connection.execution_options(isolation_level="READ COMMITTED")
             with connection.begin():
-                return work(database_on(driver), self._application(connection))
+                return work(database_on(driver), functools.partial(self._apply_entry, connection))
 
-    @contextlib.contextmanager
-    def _application(self, connection: Connection) -> Iterator[Callable[[Entry], None]]:
+    def _apply_entry(self, connection: Connection, entry: Entry) -> None:
+        """Each entry has its own session, so that neither loaded rows nor the session's events depend on the batch."""
         # After a failed flush, the session rolls back only to its savepoint, so it never leaves the transaction.
-        with _BatchSession(connection, join_transaction_mode="create_savepoint") as session:
+        with _EntrySession(connection, join_transaction_mode="create_savepoint") as session:
             transaction = Session.begin(session)
-            # This runs the listeners of `after_begin`, whose settings must hold for all entries.
-            session.connection()
-
-            def apply(entry: Entry) -> None:
-                self._apply(session, entry)
-                if not (session.get_transaction() is transaction and session.is_active and connection.in_transaction()):
-                    raise misuse(ENDED_TRANSACTION)
-                # As after a commit, the next entry reads its rows again. So its result does not depend on the batch.
-                session.flush()
-                session.expire_all()
-
-            yield apply
+            self._apply(session, entry)
+            if not (session.get_transaction() is transaction and session.is_active and connection.in_transaction()):
+                raise misuse(ENDED_TRANSACTION)
             transaction.commit()
 
     def close(self) -> None:

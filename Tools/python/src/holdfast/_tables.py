@@ -36,22 +36,26 @@ def lock(database: Database, epoch: int) -> None:
     database.query(statement, EPOCH, _signed(epoch))
 
 
-def claim(database: Database, entries: Sequence[Entry]) -> list[Entry]:
-    """Records the identities of a batch, and returns the entries that were not applied before."""
-    numbers: dict[str, dict[int, list[int]]] = defaultdict(lambda: defaultdict(list))
-    for entry in entries:
-        origin, incarnation, sequence = entry.identity
-        numbers[origin][incarnation].append(sequence)
-    origins = {origin: _Applied(_rows_near(database, origin, numbers[origin])) for origin in numbers}
-    new = [entry for entry in entries if origins[entry.identity.origin].insert(entry.identity)]
-    changes = {origin: (applied.stored, applied.rows()) for origin, applied in origins.items()}
-    _replace(database, changes)
-    for origin, (before, after) in changes.items():
-        if _is_due_for_trimming(before, after):
-            whole = _Applied(_unsigned(database.query(SELECT_ROWS, origin)))
-            whole.trim()
-            _replace(database, {origin: (whole.stored, whole.rows())})
-    return new
+class Claim:
+    """Finds the entries of a batch that were not applied before. `store` then records their identities."""
+
+    def __init__(self, database: Database, entries: Sequence[Entry]) -> None:
+        self._database = database
+        numbers: dict[str, dict[int, list[int]]] = defaultdict(lambda: defaultdict(list))
+        for entry in entries:
+            origin, incarnation, sequence = entry.identity
+            numbers[origin][incarnation].append(sequence)
+        self._origins = {origin: _Applied(_rows_near(database, origin, numbers[origin])) for origin in numbers}
+        self.new = [entry for entry in entries if self._origins[entry.identity.origin].insert(entry.identity)]
+
+    def store(self) -> None:
+        rows = {origin: applied.rows() for origin, applied in self._origins.items()}
+        _replace(self._database, {origin: (applied.stored, rows[origin]) for origin, applied in self._origins.items()})
+        for origin, applied in self._origins.items():
+            if _is_due_for_trimming(applied.stored, rows[origin]):
+                whole = _Applied(_unsigned(self._database.query(SELECT_ROWS, origin)))
+                whole.trim()
+                _replace(self._database, {origin: (whole.stored, whole.rows())})
 
 
 def _rows_near(database: Database, origin: str, sequences: Mapping[int, list[int]]) -> set[Row]:
