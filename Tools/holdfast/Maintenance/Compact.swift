@@ -113,7 +113,8 @@ struct Compact: ParsableCommand, Interruptible {
         let user = try DirectoryLock.user(of: argument.store)
         let more = (level.map { " --level \($0)" } ?? "") + (trainDictionary ? " --train-dictionary" : "")
         try format.forObject.printPlan(
-            "lock the store, write its \(entries) entries to a new file, sync it, and replace the old file",
+            "lock the store, write its \(counted(entries, "entry", "entries")) to a new file, sync it, "
+                + "and replace the old file",
             [
                 Field(json: "verb", "compact"), Field(json: "store", argument.store),
                 Field("bytesBefore", size, as: "file size", bytesText(size)), Field(json: "entries", entries),

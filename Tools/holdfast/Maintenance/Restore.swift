@@ -137,7 +137,8 @@ struct Restore: ParsableCommand, Interruptible {
         let superblock = try reader.superblock()
         let (entries, size) = (try reader.entries(), try reader.size())
         try format.forObject.printPlan(
-            "write a new store with the backup's \(entries) entries, under a new identity, and verify it",
+            "write a new store with the backup's \(counted(entries, "entry", "entries")), under a new identity, "
+                + "and verify it",
             [
                 Field(json: "verb", "restore"), Field(json: "backup", backup), Field(json: "store", to),
                 Field("ofStoreUUID", superblock.store.description, as: "backup of"),
