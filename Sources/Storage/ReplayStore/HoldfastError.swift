@@ -324,7 +324,7 @@ public struct HoldfastError: Error, Sendable, Hashable {
     /// The current epoch, for ``Code/staleEpoch``.
     public var epoch: UInt64? { code == .staleEpoch ? count : nil }
     /// The position of the queued write for ``Code/identityConflict``, and the last position that the queue has
-    /// assigned for ``Code/positionOutOfRange``.
+    /// assigned for ``Code/positionOutOfRange``; nil if the error names no such position.
     public var position: UInt64? { code == .identityConflict || code == .positionOutOfRange ? count : nil }
     /// The name of the limit, or of the invalid part of the configuration.
     public var field: String? {

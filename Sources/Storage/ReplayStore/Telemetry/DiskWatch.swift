@@ -45,7 +45,7 @@ struct SlowRun: Sendable {
 
     private var (operations, milliseconds, endedAt): (Int, Int64, Int64) = (0, 0, 0)
 
-    /// Adds a slow operation that has taken `duration` milliseconds until `now`.
+    /// Records a slow operation that ended at `now` and took `duration` milliseconds.
     mutating func add(_ duration: Int64, now: Int64) {
         if now - duration - endedAt > Self.memoryMilliseconds { self = Self() }
         (operations, milliseconds, endedAt) = (operations + 1, milliseconds + duration, now)
