@@ -13,23 +13,13 @@ import Testing
         arguments: examples + threeRegionsExamples
     )
     func text(example: Example) throws {
-        #expect(try example.block() == example.body(), "copy the block of \(example.file) into \(example.source)")
+        try example.checkText()
     }
 
     @Test("each example runs, and prints what its comments say", arguments: examples) func run(example: Example)
         async throws
     {
-        let directory = try TemporaryDirectory()
-        let printed = Printed()
-        try await Printed.$current.withValue(printed) { try await example.run(directory.path) }
-        var lines = printed.lines.withLock { $0 }
-        #expect(!lines.isEmpty)
-        let promises = try example.block().filter { $0.contains("print(") }
-            .compactMap { $0.components(separatedBy: ")  // ").dropFirst().first }
-        for promise in promises {
-            let index = try #require(lines.firstIndex(of: promise), "'\(promise)' was not printed, but \(lines)")
-            lines.removeFirst(index + 1)
-        }
+        try await example.checkOutput()
     }
 
     @Test("the README shows what the tool prints for the store of its first example") func inspection() async throws {

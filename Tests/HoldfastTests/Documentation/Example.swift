@@ -1,4 +1,6 @@
 import Foundation
+import HoldfastTesting
+import Platform
 import TestSupport
 import Testing
 
@@ -8,9 +10,31 @@ struct Example: Sendable, CustomTestStringConvertible {
     var file: String
     /// Where it is compiled.
     var source = "Examples.swift"
+    /// Which Swift block of the file it is, counted from 1; by default, the number in its name.
+    var blockNumber: Int?
     var run: @Sendable (String) async throws -> Void
 
     var testDescription: String { name }
+
+    /// Checks that the documentation shows the code that is compiled.
+    func checkText() throws {
+        #expect(try block() == body(), "copy the block of \(file) into \(source)")
+    }
+
+    /// Runs the example, and checks that it prints what its comments say.
+    func checkOutput() async throws {
+        let directory = try TemporaryDirectory()
+        let printed = Printed()
+        try await Printed.$current.withValue(printed) { try await run(directory.path) }
+        var lines = printed.lines.withLock { $0 }
+        #expect(!lines.isEmpty)
+        let promises = try block().filter { $0.contains("print(") }
+            .compactMap { $0.components(separatedBy: ")  // ").dropFirst().first }
+        for promise in promises {
+            let index = try #require(lines.firstIndex(of: promise), "'\(promise)' was not printed, but \(lines)")
+            lines.removeFirst(index + 1)
+        }
+    }
 
     /// The block in the documentation, line by line.
     func block() throws -> [String] {
@@ -19,7 +43,7 @@ struct Example: Sendable, CustomTestStringConvertible {
             $0.components(separatedBy: "```").first
         }
         .filter { !$0.hasPrefix(".package") }
-        let number = try #require(Int(name.drop { !$0.isNumber }))
+        let number = try #require(blockNumber ?? Int(name.drop { !$0.isNumber }))
         let lines = blocks[number - 1].components(separatedBy: "\n").dropLast()
         return Array(lines.drop { $0.hasPrefix("import ") || $0.isEmpty })
     }

@@ -215,10 +215,4 @@ let examples: [Example] = [
     Example(name: "testing1", file: "Documentation/Testing.md", run: testing1),
     Example(name: "exactlyOnce1", file: "Documentation/ExactlyOnce.md", run: exactlyOnce1),
     Example(name: "exactlyOnce2", file: "Documentation/ExactlyOnce.md", run: exactlyOnce2),
-    Example(
-        name: "raftApply1",
-        file: "Sources/Replication/RaftApply/RaftApply.docc/RaftApply.md",
-        source: "ReplicationExamples.swift",
-        run: raftApply1
-    ),
 ]

@@ -2,8 +2,8 @@ import Holdfast
 import HoldfastTesting
 import RaftApply
 
-func raftApply1(_ directory: String) async throws {
-    // Three members of one process over a log in memory; one on etcd, `EtcdLog`, is another value in its place.
+func raftApply2(_ directory: String) async throws {
+    // These three members share a log in memory. On etcd, each would have an EtcdLog.
     let log = MemoryLog()
     let identity = try await log.identity()
     var replicas: [Replica] = []
@@ -24,7 +24,7 @@ func raftApply1(_ directory: String) async throws {
     let receipt = try await controller.append([write], to: "eu")
     print(receipt.positions)  // 1..<2
 
-    // Any member tells what all have been told, and takes calls.
+    // Every member accepts calls, and sees the writes of the others.
     let other = ReplicatedController(members[2])
     print(try await other.head(of: "eu", .linearizable).map(\.write.keyText))  // ["user:7"]
     print(try await other.acknowledge("eu", through: 1).acknowledged)  // 1

@@ -164,7 +164,7 @@ public struct ConservationOracle: Sendable {
     ///
     /// - Parameter path: The store's directory. This process must not have the store open.
     /// - Returns: Every violation so far, in the order in which they were found; none if the store is right.
-    /// - Throws: ``Holdfast/HoldfastError`` if there is no store that can be read.
+    /// - Throws: `HoldfastError` if there is no store that can be read.
     public mutating func violations(storeAt path: String) throws(HoldfastError) -> [ConservationViolation] {
         let report = try StoreCheck.run(path, level: .full)
         for finding in report.findings where finding.severity == .error && !isExpected(finding) {

@@ -51,7 +51,7 @@ public struct QueueContents: Sendable, Hashable {
     ///
     /// This process must have no other handle to the store. Entries in damaged blocks are left out.
     ///
-    /// - Throws: ``Holdfast/HoldfastError``, with `notFound` if there is no store, `alreadyOpen`, `damaged`,
+    /// - Throws: `HoldfastError`, with `notFound` if there is no store, `alreadyOpen`, `damaged`,
     ///   `incomplete` or `ioFailed`.
     public static func read(storeAt path: String) throws(HoldfastError) -> [RegionID: QueueContents] {
         let reader = try StoreReader.open(path)
