@@ -40,6 +40,7 @@ jobs:
           - Tools/test --all
           - Tools/test --long
           - Tools/test --sanitizers
+          - Tools/reference.py
           - Tests/Simulation/run --seed "${HOLDFAST_SEED}000000" --seconds 3600
           - Tests/Histories/run --setup local --seconds 3600 --jobs 4
           - Tests/Histories/run --setup replicas --seconds 3600 --jobs 4

@@ -6,21 +6,16 @@ With HOLDFAST_RECORD=1, the test adds new declarations to the list. It never rem
 import json
 import os
 import pathlib
-import re
-import subprocess
+import sys
 from collections.abc import Iterator
 from typing import Any
 
 from harness import PROGRAMS, ROOT, ProgramTest
 
+sys.path.append(str(ROOT / "Tools"))
+import symbol_graphs
+
 LIST = ROOT / "Tests/Compatibility/public-api.txt"
-
-
-def public_modules() -> list[str]:
-    """The modules of the package's products, and those that they export."""
-    products = re.findall(r'\.library\(name: "\w+", targets: \["(\w+)"\]', (ROOT / "Package.swift").read_text())
-    sources = "".join(path.read_text() for path in ROOT.glob("Sources/**/*.swift"))
-    return sorted({*products, *re.findall(r"^@_exported public import (\w+)", sources, re.MULTILINE)})
 
 
 def declarations(graph: Any) -> Iterator[str]:
@@ -42,22 +37,16 @@ def declarations(graph: Any) -> Iterator[str]:
 
 
 def extract(modules: list[str], build: pathlib.Path, directory: pathlib.Path) -> set[str]:
-    target = json.loads(subprocess.check_output(["swiftc", "-print-target-info"]))["target"]["triple"]
-    command = ["swift", "symbolgraph-extract", "-target", target, "-I", build / "Modules", "-output-dir", directory]
-    command += ["-module-cache-path", build / "ModuleCache", "-skip-synthesized-members"]
-    plan = (build.parents[1] / f"{build.name}.yaml").read_text()
     for module in modules:
-        # The modules of C libraries must be found as they were during the build.
-        (compilation,) = re.findall(f'"-module-name","{module}".*', plan)
-        flags = [word for flag in re.findall(r'"-Xcc","([^"]+)"', compilation) for word in ("-Xcc", flag)]
-        subprocess.run([*command, *flags, "-module-name", module], check=True)
+        symbol_graphs.extract(module, build, directory)
     graphs = [json.loads(path.read_text()) for path in directory.glob("*.symbols.json")]
     return {f"{graph['module']['name']} {line}" for graph in graphs for line in declarations(graph)}
 
 
 class PublicAPITest(ProgramTest):
     def test_no_declaration_has_disappeared_or_changed(self) -> None:
-        current, listed = extract(public_modules(), PROGRAMS, self.directory), set(LIST.read_text().splitlines())
+        modules = sorted({*symbol_graphs.products(), *symbol_graphs.exported_modules()})
+        current, listed = extract(modules, PROGRAMS, self.directory), set(LIST.read_text().splitlines())
         if os.environ.get("HOLDFAST_RECORD"):
             listed |= current
             LIST.write_text("".join(f"{line}\n" for line in sorted(listed)))
