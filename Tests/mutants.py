@@ -455,6 +455,13 @@ MUTANTS = [
         "LogClockTests/successiveFaults",
     ),
     (
+        "plug: two leaders void each other's renewals",
+        REPLICA + "Plug/LeaderClaims.swift",
+        "term ?? 0 > self.term",
+        "!ON && @",
+        "LeaderClaimsTests",
+    ),
+    (
         "simulation: a member that sees no entries deposes the leader",
         REPLICA + "Plug/LeaderClaims.swift",
         "previous ?? .max >= self.index",

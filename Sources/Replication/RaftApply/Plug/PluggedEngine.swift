@@ -28,7 +28,7 @@ final class PluggedEngine: ConsensusEngine {
         case report(MemberReport, leads: Bool?)
         case forget(String)
         /// The process with this ID claims the leadership, or renews its claim; see ``LeaderClaims``.
-        case lead(UInt64, after: UInt64?)
+        case lead(UInt64, after: UInt64?, term: UInt64?)
     }
 
     private struct State: Sendable {
@@ -223,6 +223,13 @@ final class PluggedEngine: ConsensusEngine {
         handed.put(isNote ? LogEntry(index: entry.index, command: []) : entry)
     }
 
+    /// Records that a snapshot has replaced the entries through `index`.
+    func skip(through index: UInt64) {
+        begin.withLock { $0 = nil }
+        // Those entries may have included claims, which void any claim that this member proposed without seeing them.
+        state.withLock { $0.claims.yield(at: index, now: source.elapsedMilliseconds) }
+    }
+
     /// Gives the caller that is waiting for this entry the log index at which it was committed.
     private func resolve(_ entry: LogEntry) {
         guard state.withLock({ !$0.expected.isEmpty }) else { return }
@@ -246,10 +253,10 @@ final class PluggedEngine: ConsensusEngine {
                 state.reports[report.member] = (report, state.steady.advance(to: now))
                 // A member of an earlier version does not report whether it leads. If the engine names leaders, it may.
                 guard leads ?? (state.connection?.isLeading != nil) else { return }
-                state.claims.add(of: LeaderClaims.otherProcess, at: entry.index, after: nil, now: now)
+                state.claims.yield(at: entry.index, now: now)
             case .forget(let member): state.reports[member] = nil
-            case .lead(let process, let previous):
-                state.claims.add(of: process, at: entry.index, after: previous, now: now)
+            case .lead(let process, let previous, let term):
+                state.claims.add(of: process, at: entry.index, after: previous, term: term, now: now)
             }
         }
     }
@@ -290,13 +297,13 @@ final class PluggedEngine: ConsensusEngine {
         return source.elapsedMilliseconds - time <= Self.claimRounds * round
     }
 
-    /// Proposes a claim that follows `claims`.
+    /// Proposes a claim that follows `claims`; a leader passes the term that it renews.
     ///
     /// The reports of a member that the engine names serve as its claims.
-    private func claim(following claims: LeaderClaims) async {
+    private func claim(following claims: LeaderClaims, term: UInt64? = nil) async {
         guard !isNamed else { return }
         // Ignore a failure: the loops in `lead(as:_:)` repeat the claim.
-        _ = try? await send(.lead(process, after: claims.index))
+        _ = try? await send(.lead(process, after: claims.index, term: term))
     }
 
     func lead(as member: String, _ body: @escaping @Sendable (Leadership) async throws -> Void) async throws {
@@ -312,11 +319,11 @@ final class PluggedEngine: ConsensusEngine {
             group.addTask { try await body(Leadership(member: member, token: [])) }
             group.addTask {
                 // A substitute may be leading. Make it stop now, or each would keep expiring the other's session.
-                if self.isNamed { _ = try? await self.send(.lead(LeaderClaims.otherProcess, after: nil)) }
+                if self.isNamed { _ = try? await self.send(.lead(LeaderClaims.otherProcess, after: nil, term: nil)) }
                 while self.leads {
                     try await self.source.sleep(milliseconds: round / 2)
                     let claims = self.state.withLock { $0.claims }
-                    if claims.process == self.process { await self.claim(following: claims) }
+                    if claims.process == self.process { await self.claim(following: claims, term: claims.term) }
                 }
             }
             try await group.next()

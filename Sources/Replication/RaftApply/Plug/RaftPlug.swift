@@ -165,7 +165,7 @@ public final class RaftPlug: Sendable {
                 (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
             }
             guard isNew else { return }
-            self.engine.begin.withLock { $0 = nil }
+            self.engine.skip(through: replica.stateMachine.applied.index)
             replica.hasNewState()
         }
     }
