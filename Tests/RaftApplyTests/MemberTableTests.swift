@@ -56,10 +56,12 @@ import Testing
         table.update([old, recent], now: 0, time: time, isComplete: true)
         #expect(table.members.map(\.silentMilliseconds) == [60_000, 1000] && table.live == [recent])
         #expect(table.members.map(\.isObserved) == [false, false])
+        #expect(table.substitutes(fasterThan: 1000).isEmpty)
         table.update([Self.report("r1", wall: 1), recent], now: 1000, time: time, isComplete: true)
         #expect(
             table.members.map(\.silentMilliseconds) == [0, 2000] && table.members.map(\.isObserved) == [true, false]
         )
+        #expect(table.substitutes(fasterThan: 1000).map(\.member) == ["r1"])
     }
 
     @Test(

@@ -34,8 +34,7 @@ final class Monitor: @unchecked Sendable {
                 guard replica.isUpToDate, asked.updateValue(process, forKey: member.number) !== process else {
                     continue
                 }
-                let wallError = member.clock.wallError
-                Task { try await checkFirstView(of: replica, process, wallError: wallError) }
+                Task { try await checkFirstView(of: replica, process) }
             }
         }
     }
@@ -105,12 +104,10 @@ final class Monitor: @unchecked Sendable {
     }
 
     /// A member that has just started must not present one that has long been dead as working.
-    ///
-    /// It dates old reports by its wall clock, so they seem newer if that is behind. The manual states this limit.
-    private func checkFirstView(of replica: Replica, _ process: Member.Process, wallError: Int64) async throws {
+    private func checkFirstView(of replica: Replica, _ process: Member.Process) async throws {
         let table = try await replica.readMembers()
         for member in cluster.members where !process.endpoint.isDead {
-            guard let killedAt = member.killedAt, now + min(0, wallError) - killedAt > 30_000,
+            guard let killedAt = member.killedAt, now - killedAt > 30_000,
                 let seen = table.members.first(where: { $0.report.member == member.host.name }), table.isReporting(seen)
             else { continue }
             report.fail("False report: \(replica.options.name) takes the dead member \(member.host.name) for working.")

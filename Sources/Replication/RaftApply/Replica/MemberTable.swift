@@ -119,7 +119,11 @@ package struct MemberTable: Sendable {
     }
 
     /// Whether the member's reports arrive on time.
-    package func isReporting(_ member: Member) -> Bool { member.silentMilliseconds < roundsMilliseconds }
+    ///
+    /// A recent timestamp alone does not show that, because the clock that wrote it may have been ahead.
+    package func isReporting(_ member: Member) -> Bool {
+        member.isObserved && member.silentMilliseconds < roundsMilliseconds
+    }
 
     /// All members but the observer.
     var others: [Member] { members.filter { $0.report.member != observer } }
