@@ -138,11 +138,11 @@ struct QueueScan {
                 let more = missing.count + missingMore - 1 - others.count
                 let rest = others.joined() + (more > 0 ? " and \(more) more ranges" : "")
                 let range = "\(first.range.lowerBound) to \(first.range.upperBound)"
+                let damage = count > 0 ? "; \(counted(count, "block was", "blocks were")) damaged" : ""
                 return .damaged(
                     store,
                     "Region \(first.region): positions \(range)\(rest) are missing, and no reason is "
-                        + "recorded\(count > 0 ? "; \(count) blocks were damaged" : ""). The other entries are "
-                        + "\(result).",
+                        + "recorded\(damage). The other entries are \(result).",
                     [("missing", .array(missing.map { $0.range.json($0.region) })), ("blocks", damaged.json)]
                 )
             }
