@@ -1,2 +1,2 @@
 /// The version of the programs and the package.
-package let programVersion = "1.1.0"
+package let programVersion = "1.2.0"
