@@ -63,11 +63,10 @@ class CertificateTest(ProgramTest):
         return [row["kind"] for row in self.get("/overview")["problems"]]
 
     def test_a_strict_client_accepts_those_of_the_guides_and_a_single_node_has_no_problem(self) -> None:
-        (start,) = re.findall(r"umask 077\n(?:.*\n){4}", (ROOT / "Documentation/RunOnEtcd.md").read_text())
-        (rest,) = re.findall(r"```sh\n(new tls.*?)```", (ROOT / "Documentation/Containers.md").read_text(), re.DOTALL)
-        self.shell(start + rest)
         for page, *files in (["Containers", "ca.crt", "tls.crt", "tls.key"], ["RunOnEtcd", "ca.pem", "r.pem", "r.key"]):
             with self.subTest(page):
+                guide = (ROOT / f"Documentation/{page}.md").read_text()
+                self.shell(*re.findall(r"^umask 077.*?(?=^for role)", guide, re.DOTALL | re.MULTILINE))
                 self.serve(*files)
                 self.assertEqual((self.days_left(), self.kinds()), ({files[0]: 3650, files[1]: 365}, []))
 

@@ -93,9 +93,8 @@ class ManifestTest(ProgramTest):
     def secrets(self) -> dict[str, dict[str, str]]:
         """The secrets that the commands of the guide create."""
         guide = (ROOT / "Documentation/Containers.md").read_text()
-        (start,) = re.findall(r"umask 077\n(?:.*\n){4}", (ROOT / "Documentation/RunOnEtcd.md").read_text())
-        (rest,) = re.findall(r"```sh\n(new tls.*?)```", guide, re.DOTALL)
-        subprocess.run(["bash", "-ec", start + rest], cwd=self.directory, capture_output=True, check=True)
+        (script,) = re.findall(r"```sh\n(umask.*?)```", guide, re.DOTALL)
+        subprocess.run(["bash", "-ec", script], cwd=self.directory, capture_output=True, check=True)
         return {
             name: {file: (self.directory / file).read_text() for file in re.findall(r"--from-file=(\S+)", options)}
             for name, options in re.findall(r"create secret generic (\S+) (.*)", guide)
