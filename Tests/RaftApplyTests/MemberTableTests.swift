@@ -115,6 +115,7 @@ import Testing
         ]
         for trouble in troubles {
             var table = MemberTable(ReplicaOptions(name: "r0"))
+            table.update([], now: 0)
             // The third member runs an earlier version, which reports no health.
             let old = Self.report("r2", wall: 0) { $0.health = nil }
             let reports = [Self.report("r0", wall: 0), Self.report("r1", wall: 0, trouble), old]
