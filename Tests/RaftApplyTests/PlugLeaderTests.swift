@@ -36,6 +36,26 @@ import Testing
         for plug in plugs { await plug.close() }
     }
 
+    @Test("a member's claim follows the snapshot that it has installed") func afterSnapshot() async throws {
+        let plugs = try await Plugs(count: 1)
+        let file = plugs.directory.appending("snapshot")
+        try plugs[0].snapshot(to: file)
+        await plugs.end()
+        let plug = try await Plugs.open(plugs.path(1), "m1")
+        try plug.restore(from: file)
+        let (index, log) = (plug.replica.stateMachine.applied.index, Lock<[String]>([]))
+        plug.connect { entry in
+            log.withLock { log in
+                log.append(String(decoding: entry, as: UTF8.self))
+                plug.apply(entry, at: index + UInt64(log.count))
+            }
+        }
+        try await until { plug.replica.isLeading }
+        let followed = log.withLock { $0 }.compactMap { $0.firstMatch(of: #/"after":(\d+)/#)?.1 }
+        #expect(index > 0 && followed.contains("\(index)"))
+        await plug.close()
+    }
+
     @Test("a command of a replaced leader changes nothing, even if that has not noticed") func replaced() async throws {
         let plugs = try await Plugs()
         let engine = plugs.engine
