@@ -14,7 +14,7 @@ struct LeaderClaims: Sendable {
     private(set) var process = otherProcess
     /// The log index of that claim; 0 if this member has seen none.
     private(set) var index: UInt64 = 0
-    /// The log index of the claim with which that process became the leader.
+    /// The log index of the claim with which that process became the leader; unrelated to the engine's Raft term.
     private(set) var term: UInt64 = 0
     /// When this member learned of the last valid claim, on its monotonic clock.
     private(set) var seenAt: Int64
