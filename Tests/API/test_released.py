@@ -23,7 +23,7 @@ GOLDEN = pathlib.Path(__file__).with_name("released")
 VARYING = re.compile(
     r"(?i).*(AtMs|nowMs|beforeMs|oldestMs|silen(t|ce)Ms|agoMs|SeenMs|createdMs|UpMs|timeMs|index|digest|uuid|bytes.*"
     r"|seconds|storeId|lastTransaction|checksum|sha256|lag|movedMs|TickMs|chain|redelivered|openedBy|madeMs|elapsedMs"
-    r"|pendingMs|slowOperations|slowMs|calmMs|failingMs)"
+    r"|pendingMs|slowOperations|slowMs|calmMs|failingMs|isObserved)"
 )
 TOOL_ADVICE = "'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
 PARKING_ADVICE = (
@@ -31,7 +31,8 @@ PARKING_ADVICE = (
     "running replay parks them by itself, so resume it if it is paused."
 )
 READDED = '"epoch":3,"actingPrimary":"us","regions":[{"region":"ap","role":"secondary","state":"healthy",'
-# Recorded texts that were changed on purpose, and what replaces each one.
+# Recorded texts that were changed on purpose, and what replaces each one. A replacement must not contain the old text,
+# because it is also applied to the recordings of releases that already have the change.
 CHANGED: list[tuple[str, str]] = [
     ('"holdfast":"0.1.0"', '"holdfast":"VERSION"'),
     # Reworded messages.
@@ -41,7 +42,7 @@ CHANGED: list[tuple[str, str]] = [
     ("off, and name the closing that it shows.", "off, and then pass the number that the failover reports."),
     ("may have been sent without an", "may have been sent or moved without an"),
     ("'holdfast drop'. That was", "'holdfast drop'. The region has it only if it had been sent before that. That was"),
-    ("--region ap=URL", "--region ap=URL, or add the region to the file of --config"),
+    ('--region ap=URL"', '--region ap=URL, or add the region to the file of --config"'),
     # New parameters and members.
     ("'lease', 'append', 'wal-start'", "'lease', 'lead', 'append', 'wal-start'"),
     ("--to-region ap --format jsonl --yes", "--to-region ap --format jsonl --through 9 --yes"),
@@ -57,7 +58,7 @@ CHANGED: list[tuple[str, str]] = [
         "queued. Wait until the region has received its queue, or raise the limit.",
     ),
     ('limit.","limit":"entries","path":"s"', f'limit. {TOOL_ADVICE}","limit":"entries","path":"s"'),
-    ("add 'force=true'.", f"add 'force=true'. {PARKING_ADVICE}"),
+    ("add 'force=true'.\"", f"add 'force=true'. {PARKING_ADVICE}\""),
     # A region that is added again continues above its old positions.
     (f'{READDED}"head":1,"next":1', f'{READDED}"head":7,"next":7'),
     # A move marks its source.
@@ -65,7 +66,10 @@ CHANGED: list[tuple[str, str]] = [
         '"drained":7,"dropped":1,"dead":1,"retried":0,"lost":0,"attempts":0,"needsResync":false',
         '"drained":7,"dropped":1,"dead":1,"retried":0,"lost":0,"attempts":0,"needsResync":true',
     ),
-    ('UUID","by":"the tool"},', 'UUID","by":"the tool"},{"event":"resyncNeeded","region":"eu","atMs":"<int>"},'),
+    (
+        'UUID","by":"the tool"},{"event":"configured"',
+        'UUID","by":"the tool"},{"event":"resyncNeeded","region":"eu","atMs":"<int>"},{"event":"configured"',
+    ),
 ]
 # Steps in which 1.0.0 differs from e1bd97b6, whose recording stands. The changelog has an upgrade step for each reason.
 SUPERSEDED = {
