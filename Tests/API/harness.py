@@ -142,11 +142,11 @@ def etcd_command(directory: pathlib.Path, client: str, peer: str, **more: object
     return ["etcd", *(f"--{name.replace('_', '-')}={value}" for name, value in (options | more).items())]
 
 
-def start_etcd(directory: pathlib.Path) -> tuple[subprocess.Popen[bytes], str]:
+def start_etcd(directory: pathlib.Path, wrapper: Iterable[str] = ()) -> tuple[subprocess.Popen[bytes], str]:
     """Starts a cluster of one member, and returns its process and its address."""
     client, peer = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
     command = etcd_command(directory, client, peer, heartbeat_interval=20, election_timeout=200)
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    process = subprocess.Popen([*wrapper, *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     return process, client.removeprefix("http://")
 
 
@@ -332,6 +332,10 @@ class ProgramTest(unittest.TestCase):
     def require_namespaces(self) -> None:
         if subprocess.run([*UNSHARE, "true"], check=False).returncode != 0:
             self.skipTest("This test needs user, mount, network and PID namespaces.")
+
+    def require_strace(self) -> None:
+        if subprocess.run(["strace", "-o", "/dev/null", "true"], check=False).returncode != 0:
+            self.skipTest("This test needs permission to trace a process.")
 
     def small_disk(self, name: str) -> list[object]:
         """The wrapper that gives a node a disk of 32 MiB."""

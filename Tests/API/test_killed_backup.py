@@ -18,8 +18,7 @@ class KilledBackupTest(RestoringTest):
 
     def killing(self, call: str, *options: str) -> list[str]:
         """The start of a command line that kills a program when it makes a system call."""
-        if subprocess.run(["strace", "-o", "/dev/null", "true"], check=False).returncode != 0:
-            self.skipTest("This needs ptrace.")
+        self.require_strace()
         return ["strace", "-f", "-o", "/dev/null", *options, "-e", f"trace={call}", "-e", f"inject={call}:signal=KILL"]
 
     def test_a_repeated_command_replaces_its_partial_copy_but_no_damaged_store(self) -> None:

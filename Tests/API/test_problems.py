@@ -9,7 +9,20 @@ import signal
 import subprocess
 from unittest import mock
 
-from harness import DEPLOYMENT, ROOT, Node, Sickness, ask, free_port, make_certificate, probe, tool, until, writes
+from harness import (
+    DEPLOYMENT,
+    ROOT,
+    Node,
+    Sickness,
+    ask,
+    free_port,
+    make_certificate,
+    probe,
+    start_etcd,
+    tool,
+    until,
+    writes,
+)
 from test_replica_disks import append, fill
 from test_restore import RestoringTest
 
@@ -158,6 +171,19 @@ class ProblemTest(RestoringTest):
         until(lambda: other.ask("GET", "/ready").json["reason"] == "stalled")
         for method, path in ("POST", "/heartbeat?region=us"), ("GET", "/state"), ("POST", "/pause?region=eu"):
             self.assertIn("The disk of replica 'r2' has stalled", other.ask(method, path).text)
+
+    def test_a_slow_disk_of_etcd(self) -> None:
+        self.require_strace()
+        # Go makes system calls without the C library, so Sickness cannot delay them.
+        delay = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_exit=250ms"
+        etcd, endpoint = start_etcd(self.directory / "etcd", wrapper=delay.split())
+        self.addCleanup(etcd.wait)
+        self.addCleanup(etcd.kill)
+        node = self.local("--name=r1", "--etcd", endpoint, "--deployment=us,eu")
+        until(lambda: probe(node.port, "/ready") == 200, pause=0.1)
+        until(lambda: f"The disk of the etcd member {endpoint}" in node.get("/overview").text, pause=0.5)
+        self.reported(node, "etcdMember")
+        self.assertGreaterEqual(node.get("/status").json["log"]["members"][0]["syncMs"], 250)
 
     def test_replicas_with_different_urls(self) -> None:
         url, config = self.receiver().url, pathlib.Path("regions.toml")

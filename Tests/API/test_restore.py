@@ -257,8 +257,7 @@ class RestoreTest(RestoringTest):
         )
 
     def test_a_killed_restore_can_be_repeated_and_loses_no_write(self) -> None:
-        if subprocess.run(["strace", "-o", "/dev/null", "true"], check=False).returncode != 0:
-            self.skipTest("This needs ptrace.")
+        self.require_strace()
         for step in itertools.count(1, 2):
             store, words = f"s{step}", ["--to", f"r{step}", "--prefix", f"log{step}/"]
             tool("init", store, "--local", "us", "--regions", "us,eu")
