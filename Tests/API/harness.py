@@ -326,7 +326,7 @@ class ProgramTest(unittest.TestCase):
     @property
     def etcd(self) -> str:
         """The address of an etcd, which starts at the first use."""
-        self._etcd = self._etcd or self._start_etcd()
+        self._etcd = self._etcd or self.start_etcd()
         return self._etcd
 
     def require_namespaces(self) -> None:
@@ -369,8 +369,9 @@ class ProgramTest(unittest.TestCase):
         self.addCleanup(receiver.shutdown)
         return receiver
 
-    def _start_etcd(self) -> str:
-        self._etcd_process, address = start_etcd(self.directory / "etcd")
+    def start_etcd(self, wrapper: Iterable[str] = ()) -> str:
+        """Starts an etcd that ends with the test, and returns its address."""
+        self._etcd_process, address = start_etcd(self.directory / "etcd", wrapper)
         self.addCleanup(self._etcd_process.wait)
         self.addCleanup(self._etcd_process.kill)
         return address

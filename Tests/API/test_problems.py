@@ -9,20 +9,7 @@ import signal
 import subprocess
 from unittest import mock
 
-from harness import (
-    DEPLOYMENT,
-    ROOT,
-    Node,
-    Sickness,
-    ask,
-    free_port,
-    make_certificate,
-    probe,
-    start_etcd,
-    tool,
-    until,
-    writes,
-)
+from harness import DEPLOYMENT, ROOT, Node, Sickness, ask, free_port, make_certificate, probe, tool, until, writes
 from test_replica_disks import append, fill
 from test_restore import RestoringTest
 
@@ -176,9 +163,7 @@ class ProblemTest(RestoringTest):
         self.require_strace()
         # Go makes system calls without the C library, so Sickness cannot delay them.
         delay = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_exit=250ms"
-        etcd, endpoint = start_etcd(self.directory / "etcd", wrapper=delay.split())
-        self.addCleanup(etcd.wait)
-        self.addCleanup(etcd.kill)
+        endpoint = self.start_etcd(wrapper=delay.split())
         node = self.local("--name=r1", "--etcd", endpoint, "--deployment=us,eu")
         until(lambda: probe(node.port, "/ready") == 200, pause=0.1)
         until(lambda: f"The disk of the etcd member {endpoint}" in node.get("/overview").text, pause=0.5)
