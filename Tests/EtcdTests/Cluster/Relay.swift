@@ -16,7 +16,7 @@ final class Relay: Sendable {
             .bind(host: "127.0.0.1", port: 0, childChannelInitializer: Self.asynchronous)
         endpoint = "127.0.0.1:\(server.channel.localAddress?.port ?? 0)"
         let (gate, loop) = (gate, server.channel.eventLoop)
-        // Tests that wait for processes can block every thread of the cooperative pool, which would cut the relay.
+        // Tests that wait for processes can block every thread of the cooperative pool, which would starve the relay.
         running = Task(executorPreference: HandedExecutor { loop.execute($0) }) {
             try await Self.serve(server, target, gate)
         }
