@@ -9,7 +9,7 @@ import shutil
 import subprocess
 from typing import Any
 
-from harness import DEPLOYMENT, PROGRAMS, Node, ProgramTest, tool, until, writes
+from harness import DEPLOYMENT, PROGRAMS, Node, ProgramTest, probe, tool, until, writes
 
 EU = ("--region", "eu")
 
@@ -244,7 +244,8 @@ class SmallDiskTest(ProgramTest):
         subprocess.run(
             ["nsenter", "-t", str(late.process.pid), "-U", "-m", "--preserve-credentials", *grow], check=True
         )
-        until(lambda: late.ask("GET", "/state").status == 200)
+        until(lambda: late.process.poll() is not None or probe(late.port, "/state") == 200)
+        self.assertIsNone(late.process.poll(), late.log)
         self.assertEqual(late.queue("eu")["dead"], 3600)
 
 
