@@ -1,9 +1,11 @@
 """A copy of a store that may have moved on is a backup, and every dump loads."""
 
 import json
+import random
+import subprocess
 
 import xxhash
-from harness import DEPLOYMENT, tool, writes
+from harness import DEPLOYMENT, PROGRAMS, tool, writes
 from test_queue_edits import EU, EditTest, append, must, queued
 
 
@@ -37,6 +39,23 @@ class CopyTest(EditTest):
         self.assertGreaterEqual(result["changedAtMs"], queued(store, field="enqueuedAtMs")[-1])
         self.assertIn(f"holdfast restore {loaded}", result["warning"])
         self.assertTrue(self.is_writable(loaded))
+
+    def test_a_failed_copy_names_its_cause_whatever_space_is_free(self) -> None:
+        self.require_strace()
+        store = self.store("store", writes([1], value=random.Random(1).randbytes(200_000).hex()))
+        calls = "writev,pwritev"
+        strace = ["strace", "-f", "-o", "/dev/null", "-e", f"trace={calls}", "-e"]
+        nearly_full = [*self.small_disk("disk"), "sh", "-c", 'fallocate -l 32000K disk/filler && exec "$@"', "sh"]
+        for wrapper, cause in [
+            ([*strace, f"inject={calls}:retval=1:when=1"], ("full", "disk")),
+            (["prlimit", "--fsize=100000"], ("full", "fileSize")),
+            ([*nearly_full, *strace, f"inject={calls}:error=EIO:when=1"], ("ioFailed", None)),
+        ]:
+            with self.subTest(cause):
+                command = [*wrapper, PROGRAMS / "holdfast", "backup", store, "--to", "disk/copy", "--format", "json"]
+                outcome = subprocess.run(command, cwd=self.directory, capture_output=True, check=False)
+                error = json.loads(outcome.stderr)["error"]
+                self.assertEqual((error["code"], error.get("limit")), cause, error)
 
 
 class DumpTest(EditTest):

@@ -14,7 +14,6 @@ struct FileFault: Sendable, CustomTestStringConvertible {
     static let all: [Self] =
         [
             Self(calls: "write", number: EIO, manner: "notDone", lasts: false),
-            Self(calls: "write", number: EIO, manner: "half", lasts: false),
             Self(calls: "write", number: EIO, manner: "notDone", lasts: true),
             Self(calls: "sync", number: EIO, manner: "notDone", lasts: false),
             Self(calls: "sync", number: EIO, manner: "notDone", lasts: true),
@@ -23,6 +22,8 @@ struct FileFault: Sendable, CustomTestStringConvertible {
             Self(calls: "durable", number: EIO, manner: "done", lasts: true),
             Self(calls: "other", number: EIO, manner: "notDone", lasts: false),
             Self(calls: "other", number: EIO, manner: "notDone", lasts: true),
+            // A short write on a disk that reports free space, as under a quota or just before space is freed.
+            Self(calls: "write", number: ENOSPC, manner: "half", lasts: false),
         ]
         + [ENOSPC, EDQUOT].flatMap { number in
             [false, true].map { Self(calls: "other", number: number, manner: "notDone", lasts: $0) }

@@ -1,4 +1,3 @@
-private import Glibc
 internal import LMDB
 internal import Platform
 internal import RegionFailover
@@ -203,11 +202,7 @@ struct LedgerCore: Sendable {
             // If the last transaction ID is unchanged, LMDB wrote no meta page, so nothing of this transaction is
             // stored.
             let isUnwritten = (try? environment.information().lastTransaction) == last
-            if isUnwritten, isOutOfSpace(error), !environment.isPanicked {
-                mapped.code = .full
-                mapped.field = "disk"
-                throw mapped
-            }
+            if isUnwritten, mapped.code == .full, !environment.isPanicked { throw mapped }
             mapped.code = .poisoned
             mapped.message =
                 "A commit failed, and it is unknown whether it is on the disk. The ledger refuses all further calls. "
@@ -216,13 +211,6 @@ struct LedgerCore: Sendable {
             poison = mapped
             throw mapped
         }
-    }
-
-    /// Whether the disk was full; LMDB reports `EIO` if only a part of a write fits.
-    private func isOutOfSpace(_ error: LMDBError) -> Bool {
-        if [ENOSPC, EDQUOT, EFBIG].contains(error.status) { return true }
-        let free = (try? FileSystem.freeBytes(at: file.path)) ?? .max
-        return error.status == EIO && free < UInt64(Self.aheadBytes)
     }
 
     /// Extends the file to the largest size that a transaction can need, as a sparse file.

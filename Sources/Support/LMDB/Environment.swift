@@ -1,5 +1,6 @@
 private import CLMDB
 private import Glibc
+private import Platform
 
 /// One open LMDB environment, shared by one writer thread and any readers.
 ///
@@ -125,6 +126,16 @@ private import Glibc
         } catch {
             return error.isPanic
         }
+    }
+
+    /// Whether the data file has reached the process's limit on the size of files (`ulimit -f`).
+    var isAtFileSizeLimit: Bool {
+        var descriptor: CInt = -1
+        var status = stat()
+        guard unsafe mdb_env_get_fd(pointer, &descriptor) == MDB_SUCCESS, unsafe fstat(descriptor, &status) == 0 else {
+            return false
+        }
+        return status.st_size >= System.fileSizeMax
     }
 
     /// Makes every later commit durable when it returns, even if the environment was opened for bulk writing.

@@ -1,4 +1,5 @@
 private import CLMDB
+private import Glibc
 
 /// A named database inside an environment, open until the environment closes.
 package struct Database: Sendable, Hashable {
@@ -30,7 +31,12 @@ package struct Database: Sendable, Hashable {
     /// If this throws, it is unknown whether the changes are stored: see ``LMDBError``.
     package consuming func commit() throws(LMDBError) {
         ended = true
-        try check("mdb_txn_commit", unsafe mdb_txn_commit(pointer))
+        // LMDB returns `EIO` both for an I/O error and for a write of which only a part fitted. Only the former sets
+        // `errno`. The free space cannot tell them apart, because it may have changed since, and ignores quotas.
+        errno = 0
+        var status = unsafe mdb_txn_commit(pointer)
+        if status == EIO, errno != EIO { status = environment.isAtFileSizeLimit ? EFBIG : ENOSPC }
+        try check("mdb_txn_commit", status)
     }
 
     /// Moves a read transaction to the newest commit; it keeps its reader slot.

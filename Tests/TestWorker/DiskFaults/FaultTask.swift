@@ -160,7 +160,7 @@ extension FaultTask {
             begin: { library.arm(calls, first: $0, number: number, manner, lasts: lasts) },
             end: library.disarm,
             settle: library.settle,
-            allowed: isSpace || manner == .half ? ["full", "ioFailed", "poisoned"] : ["ioFailed", "poisoned"],
+            allowed: isSpace ? ["full", "ioFailed", "poisoned"] : ["ioFailed", "poisoned"],
             // A full disk does not poison the handle, unless LMDB's last step failed or the journal accepts no more
             // records. Then the outcome of the commit is unknown.
             survives: isSpace && !lasts && calls != .durable ? true : nil

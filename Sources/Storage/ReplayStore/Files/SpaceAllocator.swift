@@ -154,15 +154,13 @@ final class SpaceAllocator {
     /// `transaction` is the number of the last commit before the failed one. If LMDB still reports that number, it has
     /// not written the meta page, so no part of the failed commit is in the store. If writing the meta page itself
     /// failed, LMDB has tried to restore the old one; it is then unknown which is on disk, and LMDB rejects every
-    /// further call. LMDB reports a short write as `EIO`.
+    /// further call.
     func full(_ error: LMDBError, after transaction: UInt64) -> HoldfastError? {
         guard (try? environment.information().lastTransaction) == transaction, !environment.isPanicked else {
             return nil
         }
-        let isCut = error.status == EIO && used + Self.aheadMin > System.fileSizeMax
-        if error.status == EFBIG || isCut { return fileSize("Nothing of the call was committed.") }
-        let isPartial = error.status == EIO && ((try? FileSystem.freeBytes(at: place.path)) ?? .max) < Self.aheadMin
-        guard Self.outOfSpace.contains(error.status) || isPartial else { return nil }
+        if error.status == EFBIG { return fileSize("Nothing of the call was committed.") }
+        guard Self.outOfSpace.contains(error.status) else { return nil }
         return full("the free pages in the data file are too fragmented")
     }
 

@@ -185,15 +185,11 @@ extension HoldfastError {
     static func damaged(_ message: String) -> Self { Self(code: .damaged, message: message) }
     static func alreadyExists(_ message: String) -> Self { Self(code: .alreadyExists, message: message) }
 
-    /// Converts the error to `full` if the disk is full.
-    ///
-    /// LMDB can report a write that failed for lack of space as an I/O error, so an I/O error with less than 1 MiB free
-    /// also counts.
+    /// Rewords the error for a full disk, and returns any other error unchanged.
     ///
     /// `message`: The text of the new error, which says what happened and what is on disk.
     func whereFull(_ path: String, _ message: String) -> HoldfastError {
-        let free = (try? FileSystem.freeBytes(at: path)) ?? .max
-        guard code == .full && field == "disk" || code == .ioFailed && free < 1 << 20 else { return self }
+        guard code == .full, field == "disk" else { return self }
         var explained = HoldfastError(code: .full, message: message).at(path)
         explained.field = "disk"
         explained.systemCall = systemCall
