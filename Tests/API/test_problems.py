@@ -167,7 +167,7 @@ class ProblemTest(RestoringTest):
         node = self.local("--name=r1", "--etcd", endpoint, "--deployment=us,eu")
         until(lambda: probe(node.port, "/ready") == 200, pause=0.1)
         until(lambda: f"The disk of the etcd member {endpoint}" in node.get("/overview").text, pause=0.5)
-        self.reported(node, "etcdMember")
+        self.assertIn("etcdMember", shown(node))
         self.assertGreaterEqual(node.get("/status").json["log"]["members"][0]["syncMs"], 250)
 
     def test_replicas_with_different_urls(self) -> None:
