@@ -31,8 +31,9 @@ package struct Database: Sendable, Hashable {
     /// If this throws, it is unknown whether the changes are stored: see ``LMDBError``.
     package consuming func commit() throws(LMDBError) {
         ended = true
-        // LMDB returns `EIO` both for an I/O error and for a write of which only a part fitted. Only the former sets
-        // `errno`. The free space cannot tell them apart, because it may have changed since, and ignores quotas.
+        // LMDB returns `EIO` both for a failed system call and for a short write, but only the former sets `errno`.
+        // The kernel gives no reason for a short write, so it always counts as a lack of space. Checking the free space
+        // would not help, because it may have changed since, and ignores quotas.
         errno = 0
         var status = unsafe mdb_txn_commit(pointer)
         if status == EIO, errno != EIO { status = environment.isAtFileSizeLimit ? EFBIG : ENOSPC }

@@ -161,7 +161,10 @@ final class SpaceAllocator {
         }
         if error.status == EFBIG { return fileSize("Nothing of the call was committed.") }
         guard Self.outOfSpace.contains(error.status) else { return nil }
-        return full("the free pages in the data file are too fragmented")
+        return full(
+            "a write to the data file did not fit",
+            advice: " If the disk has free space, check its quotas and the kernel log ('dmesg')."
+        )
     }
 
     /// Releases the data file's preallocated space, and keeps the reserve.
@@ -252,13 +255,13 @@ final class SpaceAllocator {
 
     // MARK: Refusals
 
-    private func full(_ why: String) -> HoldfastError {
+    private func full(_ why: String, advice: String = "") -> HoldfastError {
         .full(
             nil,
             limit: "disk",
             "The disk is full: \(why). \(ErrorText.nothingQueued). Free space on the disk, or deliver the queued "
                 + "writes and then compact the store. \(reserveBytesMin >> 10) KiB are reserved so that "
-                + "acknowledgements can still be written."
+                + "acknowledgements can still be written.\(advice)"
         )
     }
 
