@@ -7,7 +7,4 @@ extension HoldfastError {
 
     /// Whether the engine was unavailable or did not respond, so that a retry may succeed.
     var isOutage: Bool { code == .logUnavailable || code == .outcomeUnknown }
-
-    /// Whether the error means that a disk is full, as opposed to a queue limit, which also has the code `full`.
-    var isDiskFull: Bool { code == .full && field == "disk" }
 }

@@ -409,6 +409,9 @@ extension HoldfastError {
         return error
     }
 
+    /// Whether the error means that a disk is full, as opposed to a queue limit, which also has the code `full`.
+    package var isDiskFull: Bool { code == .full && field == "disk" }
+
     package static func tooLarge(_ text: ErrorText, index: Int?, limit: String) -> Self {
         var error = Self(code: .tooLarge, text: text)
         error.index = index

@@ -189,7 +189,7 @@ extension HoldfastError {
     ///
     /// `message`: The text of the new error, which says what happened and what is on disk.
     func whereFull(_ path: String, _ message: String) -> HoldfastError {
-        guard code == .full, field == "disk" else { return self }
+        guard isDiskFull else { return self }
         var explained = HoldfastError(code: .full, message: message).at(path)
         explained.field = "disk"
         explained.systemCall = systemCall
