@@ -36,7 +36,7 @@ def shown(node: Node) -> set[str]:
 
 
 class ProblemTest(RestoringTest):
-    def reported(self, node: Node, kinds: str, exit_code: int = 0) -> None:
+    def reported(self, node: Node, kinds: str, exit_code: int | None = 0) -> None:
         until(lambda: set(kinds.split()) <= shown(node), pause=0.1)
         metrics, doctor = counted(node), tool("doctor", node.url, "--format", "jsonl", HOLDFAST_TOKEN=node.token)
         rows = [row for row in map(json.loads, doctor.stdout.splitlines()) if row["verdict"] != "ok"]
@@ -44,7 +44,8 @@ class ProblemTest(RestoringTest):
             self.assertGreater(metrics[kind], 0, kind)
             found = [row for row in rows if row["check"] == kind or OWN_WORDS.get(kind, "\0") in row["message"]]
             self.assertTrue(found, f"{kind}: {doctor}")
-        self.assertEqual(doctor.returncode, exit_code, doctor)
+        if exit_code is not None:
+            self.assertEqual(doctor.returncode, exit_code, doctor)
 
     def test_every_kind_has_a_test_here_and_a_row_in_the_runbook(self) -> None:
         node = self.local()
@@ -167,7 +168,8 @@ class ProblemTest(RestoringTest):
         node = self.local("--name=r1", "--etcd", endpoint, "--deployment=us,eu")
         until(lambda: probe(node.port, "/ready") == 200, pause=0.1)
         until(lambda: f"The disk of the etcd member {endpoint}" in node.get("/overview").text, pause=0.5)
-        self.assertIn("etcdMember", shown(node))
+        # The exit code depends on whether the write probe times out on this disk.
+        self.reported(node, "etcdMember", exit_code=None)
         self.assertGreaterEqual(node.get("/status").json["log"]["members"][0]["syncMs"], 250)
 
     def test_replicas_with_different_urls(self) -> None:
