@@ -22,7 +22,7 @@ struct FileFault: Sendable, CustomTestStringConvertible {
             Self(calls: "durable", number: EIO, manner: "done", lasts: true),
             Self(calls: "other", number: EIO, manner: "notDone", lasts: false),
             Self(calls: "other", number: EIO, manner: "notDone", lasts: true),
-            // A short write on a disk that reports free space, as under a quota or just before space is freed.
+            // A short write must count as a full disk even if the file system reports free space afterwards.
             Self(calls: "write", number: ENOSPC, manner: "half", lasts: false),
         ]
         + [ENOSPC, EDQUOT].flatMap { number in

@@ -32,8 +32,8 @@ package struct Database: Sendable, Hashable {
     package consuming func commit() throws(LMDBError) {
         ended = true
         // LMDB returns `EIO` both for a failed system call and for a short write, but only the former sets `errno`.
-        // The kernel gives no reason for a short write, so it always counts as a lack of space. Checking the free space
-        // would not help, because it may have changed since, and ignores quotas.
+        // The kernel gives no reason for a short write, so we treat every one as out of space. `statvfs` cannot confirm
+        // that: space may have been freed since the write, and a user's quota does not show in its result.
         errno = 0
         var status = unsafe mdb_txn_commit(pointer)
         if status == EIO, errno != EIO { status = environment.isAtFileSizeLimit ? EFBIG : ENOSPC }
