@@ -14,16 +14,10 @@ final class Cluster: @unchecked Sendable {
     let configuration: FailoverConfiguration
     /// The regions to which the leader delivers.
     var regions: [any Region] = []
-    /// How far wrong clocks may have moved the log's time so far, in milliseconds.
-    ///
-    /// It never shrinks, because the log's time never goes back.
-    var clockTolerance = Cluster.clockMargin
-    static let clockMargin: Int64 = 10_000
+    let excuses = Excuses()
     /// When the engine's last election ends; no reports are exchanged before that.
     private(set) var electionEnd: Int64 = 0
-    /// When it last happened that no majority of the replicas exchanged reports.
-    var majorityAwayAt: Int64?
-    private let plan: Plan
+    let plan: Plan
 
     init(_ plan: Plan, _ configuration: FailoverConfiguration) throws {
         self.plan = plan
@@ -64,11 +58,10 @@ final class Cluster: @unchecked Sendable {
         return connected.count >= needed && connected.contains { $0 === member } && !member.host.getsNoEntries
     }
 
-    /// Allows for a new wrong clock if the log's time is far ahead already, because that lead is then its baseline.
-    func excuseFurtherLead() {
+    /// How far the log's time is ahead of the true time on any member.
+    var lead: Int64 {
         let time = members.compactMap { $0.controller?.replica?.stateMachine.time.milliseconds }.max() ?? 0
-        let lead = time - SystemTime().wallMilliseconds
-        if lead > Self.clockMargin { clockTolerance = max(clockTolerance, lead + Self.clockMargin) }
+        return max(0, time - SystemTime().wallMilliseconds)
     }
 
     func holdElection(milliseconds: Int64) {

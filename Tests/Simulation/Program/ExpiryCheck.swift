@@ -2,13 +2,19 @@ import Holdfast
 
 /// A client that appends to a queue with an age limit, and checks that no write expires before its time.
 final class ExpiryCheck: @unchecked Sendable {
+    private struct Append {
+        let began = now
+        /// The true time at which the write may expire.
+        var deadline = now + ExpiryCheck.ageMilliseconds
+    }
+
     static let region: RegionID = "expiring"
     private static let ageMilliseconds: Int64 = 120_000
 
     private let cluster: Cluster
     private let client: Client
-    /// The true time at which each write may expire, from the one with sequence 1 on.
-    private var deadlines: [Int64] = []
+    /// The appends, from the one with sequence 1 on.
+    private var appends: [Append] = []
     private var oldest: UInt64 = 1
     private var task: Task<Void, Never>?
     private var isRunning = true
@@ -30,27 +36,29 @@ final class ExpiryCheck: @unchecked Sendable {
     }
 
     private func append() async {
-        let sequence = UInt64(deadlines.count + 1)
+        let index = appends.count
+        let sequence = UInt64(index + 1)
         let write = OutstandingWrite(origin: "archiver", incarnation: 1, sequence: sequence, key: "k", value: "v")
-        deadlines.append(now + Self.ageMilliseconds)
+        appends.append(Append())
         _ = await client.retrying { [self] controller in
-            // The log's time lags until a majority has returned from an outage, and a write that is accepted before
-            // then ages by that lag. The manual states this limit.
-            let isAfterOutage = cluster.majorityAwayAt.map { now - $0 < 5000 } ?? false
-            let lag = isAfterOutage ? max(0, SystemTime().wallMilliseconds - controller.target.now.milliseconds) : 0
-            deadlines[Int(sequence) - 1] = min(deadlines[Int(sequence) - 1], now + Self.ageMilliseconds - lag)
+            // A write that is accepted while the log's time lags ages by that lag when the time catches up.
+            appends[index].deadline = min(appends[index].deadline, now + Self.ageMilliseconds - cluster.excuses.lagMax)
             return try await controller.append([write], to: [Self.region])
         }
     }
 
     private func checkOldest() async {
         let head = await client.retrying { try await $0.head(of: Self.region, entriesMax: 1) }
-        let first = head.first?.write.sequence ?? UInt64(deadlines.count + 1)
+        let first = head.first?.write.sequence ?? UInt64(appends.count + 1)
         guard first > oldest else { return }
         report.count(.expiredWrites)
+        for sequence in oldest..<first {
+            let append = appends[Int(sequence) - 1]
+            let early = append.deadline - now
+            guard early > cluster.excuses.earlinessMax(ofWriteAt: append.began) else { continue }
+            report.fail("Early expiry: write \(sequence), by \(early / 1000) s.")
+        }
         oldest = first
-        let early = deadlines[Int(first) - 2] - now
-        if early > cluster.clockTolerance { report.fail("Early expiry: write \(first - 1), by \(early / 1000) s.") }
     }
 
     func stop() async {

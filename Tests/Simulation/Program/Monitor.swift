@@ -21,9 +21,12 @@ final class Monitor: @unchecked Sendable {
             if cluster.engineHost != nil,
                 2 * cluster.members.count(where: cluster.hearsAnother) <= cluster.members.count
             {
-                cluster.majorityAwayAt = now
+                cluster.excuses.noteOutage()
             }
             for member in cluster.members {
+                if member.clock.racingSince != nil {
+                    cluster.excuses.noteFastClock(leaseMilliseconds: cluster.plan.leaseMilliseconds)
+                }
                 excuseClock(of: member)
                 guard let process = member.process, let controller = process.controller else { continue }
                 if let machine = controller.target.machine {
@@ -56,7 +59,7 @@ final class Monitor: @unchecked Sendable {
             let lag =
                 SystemTime().wallMilliseconds
                 - (controller.replica?.stateMachine.time ?? controller.target.now).milliseconds
-            if lag > cluster.clockTolerance {
+            if lag > Excuses.clockMargin {
                 return "the time of \(member.host.name) lags by \(lag / 1000) s"
             }
         }
@@ -88,19 +91,19 @@ final class Monitor: @unchecked Sendable {
             aloneSince[member.number] = nil
             return
         }
-        if member.clock.racingSince != nil { cluster.clockTolerance += Self.intervalMilliseconds }
+        if member.clock.racingSince != nil { cluster.excuses.gain += Self.intervalMilliseconds }
         let since = aloneSince[member.number] ?? now
         aloneSince[member.number] = since
         // It accepts a leap only after the others have been silent for ten seconds, and only if it reaches the log.
         guard case .log(let service) = cluster.engine, member.host.isConnected(to: service.endpoint.host),
             now - since >= 5000
         else { return }
-        cluster.clockTolerance = max(cluster.clockTolerance, member.clock.uncorrectedLeap + Cluster.clockMargin)
+        cluster.excuses.gain = max(cluster.excuses.gain, member.clock.uncorrectedLeap)
     }
 
     private func checkTime(of replica: Replica) {
         let lead = replica.stateMachine.time.milliseconds - SystemTime().wallMilliseconds
-        if lead > cluster.clockTolerance { report.fail("The log's time is \(lead / 1000) s ahead.") }
+        if lead > cluster.excuses.leadMax { report.fail("The log's time is \(lead / 1000) s ahead.") }
     }
 
     /// A member that has just started must not present one that has long been dead as working.

@@ -129,9 +129,11 @@ final class Nemesis: @unchecked Sendable {
 
     private func harmClock(of member: Member, _ fault: Fault) -> Injection {
         let clock = member.clock
-        cluster.excuseFurtherLead()
+        // If the log's time is far ahead already, the wall clocks do not take back what another wrong clock adds.
+        if cluster.lead > Excuses.clockMargin { cluster.excuses.gain += Excuses.clockMargin }
+        if fault.breaksLeases { cluster.excuses.noteFastClock(leaseMilliseconds: cluster.plan.leaseMilliseconds) }
         // Up to 2 s of a leap count as elapsed time, and only the other members' reports take them back.
-        if fault == .leapingClock, !cluster.hearsAnother(member) { cluster.clockTolerance += 2000 }
+        if fault == .leapingClock, !cluster.hearsAnother(member) { cluster.excuses.gain += 2000 }
         let error: Int64 = choose([20_000, 7_200_000, 31_536_000_000])
         switch fault {
         case .leapingClock: clock.leap(error)

@@ -4,8 +4,7 @@ import HoldfastTesting
 /// Regions that write under a lease, queue each write for the others, and receive theirs.
 final class QueueWorkload: Workload, @unchecked Sendable {
     private(set) var lastWriteAt: Int64 = 0
-    /// Leases need monotonic clocks with similar rates, so a run in which one leaps cannot check for a single writer.
-    private let checksSingleWriter: Bool
+    private let cluster: Cluster
     private let plan: Plan
     private let services: [Service]
     private let consumer: PullConsumer
@@ -17,7 +16,7 @@ final class QueueWorkload: Workload, @unchecked Sendable {
     var regions: [any Region] { services }
 
     init(_ ids: [RegionID], _ cluster: Cluster, _ plan: Plan) {
-        checksSingleWriter = !plan.faults.contains(where: \.breaksLeases)
+        self.cluster = cluster
         self.plan = plan
         services = ids.map { Service($0, Client("\($0)", of: cluster)) }
         consumer = PullConsumer(cluster)
@@ -62,7 +61,7 @@ final class QueueWorkload: Workload, @unchecked Sendable {
     /// Stands for a transaction in the region's database, which no later primary may overtake.
     private func commit(in service: Service, epoch: UInt64) async {
         for _ in 0..<2 {
-            if epoch < newestEpoch, checksSingleWriter {
+            if epoch < newestEpoch, !cluster.excuses.allowsTwoWriters {
                 report.fail("Two writers: \(service.id) writes in epoch \(epoch), after a write in \(newestEpoch).")
             }
             newestEpoch = max(newestEpoch, epoch)

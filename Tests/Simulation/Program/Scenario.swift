@@ -82,6 +82,7 @@ final class Scenario: @unchecked Sendable {
         }
         report.note("All faults have healed.")
         await expectRecovery()
+        cluster.excuses.endRound(lead: cluster.lead)
         if count == 1, !injections[0].mayChangePrimary, monitor.epoch != epoch {
             report.fail("A healthy primary has lost its role.")
         }

@@ -1,0 +1,53 @@
+import Holdfast
+
+/// The periods in which a limit that the manual states suspends a promise about time.
+///
+/// Their lengths come from the injected faults and the true time, so a defect cannot enlarge its own excuse.
+final class Excuses: @unchecked Sendable {
+    /// The error that the log's time may always have, in milliseconds.
+    static let clockMargin: Int64 = 10_000
+
+    // MARK: The lead of the log's time
+
+    /// How far the faults of this round may move the log's time ahead.
+    var gain: Int64 = 0
+    /// The gains that were allowed in earlier rounds, and when each round ended.
+    private var earlierGains: [(end: Int64, milliseconds: Int64)] = []
+    /// The part of those gains that has occurred; it stays, because the log's time never goes back.
+    private var keptLead: Int64 = 0
+
+    var leadMax: Int64 { Self.clockMargin + keptLead + gain }
+
+    /// How much too early a write may expire that was appended at `time`.
+    func earlinessMax(ofWriteAt time: Int64) -> Int64 {
+        earlierGains.filter { $0.end >= time }.reduce(Self.clockMargin + gain) { $0 + $1.milliseconds }
+    }
+
+    /// Ends this round's excuse; `lead` is how far the log's time is ahead now.
+    func endRound(lead: Int64) {
+        keptLead += max(0, min(gain, lead - keptLead))
+        earlierGains.append((now, gain))
+        gain = 0
+    }
+
+    // MARK: The lag of the log's time
+
+    /// The time that the members need to exchange reports after an outage.
+    private static let reportMilliseconds: Int64 = 5000
+    /// The last period in which no majority of the replicas exchanged reports.
+    private var outage: ClosedRange<Int64>?
+
+    func noteOutage() { outage = (now - lagMax)...now }
+
+    /// How far the log's time may be behind, because it stands still until a majority has returned from an outage.
+    var lagMax: Int64 { outage.map { now - $0.upperBound < Self.reportMilliseconds ? now - $0.lowerBound : 0 } ?? 0 }
+
+    // MARK: Leases
+
+    private var leasesUnsafeUntil: Int64 = -1
+
+    /// Records that a monotonic clock is running ahead now, which can end the wait for a lease before the lease.
+    func noteFastClock(leaseMilliseconds: Int64) { leasesUnsafeUntil = now + leaseMilliseconds }
+
+    var allowsTwoWriters: Bool { now <= leasesUnsafeUntil }
+}
