@@ -97,7 +97,8 @@ extension RegionReplay {
 
     /// Acknowledges a delivered batch, and retries until the store accepts the acknowledgement.
     ///
-    /// Retrying here keeps a store error from causing a redelivery of the batch.
+    /// Retrying here keeps a store error from causing a redelivery of the batch. A position beyond the queue's end is
+    /// not retried: the store has gone back, and will give that position to another write.
     func acknowledge(_ batch: ReplayBatch, _ progress: inout Progress) async throws(HoldfastError) {
         while true {
             do throws(HoldfastError) {
@@ -105,7 +106,7 @@ extension RegionReplay {
                 return
             } catch {
                 switch error.code {
-                case .closed, .poisoned, .forkedChild, .staleToken, .unknownRegion: throw error
+                case .closed, .poisoned, .forkedChild, .staleToken, .unknownRegion, .positionOutOfRange: throw error
                 default:
                     await waitOut(error, &progress)
                     if isEnding { throw error }
