@@ -2,6 +2,7 @@ import Holdfast
 import HoldfastTesting
 import RaftApply
 import RegionFailover
+import ReplayFormat
 import ReplayStore
 import TestSupport
 import Testing
@@ -25,6 +26,28 @@ import Testing
         while let error = await error({ try await controller.raiseVersion() }) {
             guard error.code == .illegalTransition else { throw error }
         }
+    }
+
+    @Test("before the upgrade is complete, a late acknowledgement spares a new queue", arguments: [true, false])
+    func addedAgain(isLate: Bool) async throws {
+        let replicas = try await Replicas(MemoryLog())
+        let (controller, other) = (
+            ReplicatedController(replicas.replicas[0]), ReplicatedController(replicas.replicas[1])
+        )
+        try await replicas.log.report(MemberReport(member: "older", syncedIndex: 0))
+        try await controller.configure(Replicas.configuration)
+        try await controller.append((1...5).map { write($0) }, to: "eu")
+        if isLate { #expect(try await controller.head(of: "eu").count == 5) }
+        var without = Replicas.configuration
+        without.regions = ["us", "ap"]
+        try await other.configure(without, force: true)
+        try await other.configure(Replicas.configuration)
+        #expect(try await other.append((6...12).map { write($0) }, to: "eu").positions == 1..<8)
+        if isLate { #expect(await error { try await controller.acknowledge("eu", through: 5) }?.code == .staleToken) }
+        // A timely client can read from one replica, and acknowledge on another.
+        #expect(try await (isLate ? controller : other).head(of: "eu").count == 7)
+        #expect(try await controller.acknowledge("eu", through: 5).acknowledged == 5)
+        await replicas.stopAll()
     }
 
     @Test("the version decides on every replica how a repeated identity is treated") func repeated() async throws {

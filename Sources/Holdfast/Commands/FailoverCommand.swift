@@ -180,7 +180,7 @@ package enum FailoverCommand: Sendable, Hashable {
     /// as the primary.
     static let stuckVersion: UInt32 = 8
     /// From this version on, a region that is added again continues above its earlier positions.
-    static let continuedPositionsVersion: UInt32 = 9
+    package static let continuedPositionsVersion: UInt32 = 9
     /// From this version on, the provenance of an old write includes the time of its acceptance.
     static let provenanceTimeVersion: UInt32 = 9
     /// From this version on, stopping the write-ahead log of a store that awaits its primary marks every region.

@@ -117,7 +117,8 @@ extension ReplicatedController: DeploymentController {
         through position: UInt64,
         ifEpoch: UInt64? = nil
     ) async throws(HoldfastError) -> AcknowledgeReceipt {
-        try await execute(.acknowledge(region, through: position, batch: nil, ifEpoch: ifEpoch)).acknowledged
+        try await ReplicatedQueues(self).acknowledge(region, through: position, last: nil, ifEpoch: ifEpoch)
+            .acknowledged
     }
 }
 

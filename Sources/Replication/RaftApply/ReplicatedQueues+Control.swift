@@ -71,6 +71,7 @@ extension ReplicatedQueues: ControlTarget {
         case .heartbeat(let region):
             if context.ifEpoch != nil { try context.check(try await newest()) }
             guard try replica.hear(region) else { return .events([]) }
+        case .acknowledge(let region, let position, nil, _): try await checkNotFromRemovedQueue(position, of: region)
         case .retryDead(let region, let selection, _):
             let count = try await controller.resolveDeadLetters(region, selection) {
                 FailoverCommand.retryDead(region, $0, below: $1).with(context)
