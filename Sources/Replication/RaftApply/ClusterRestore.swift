@@ -52,7 +52,7 @@ package struct ClusterRestore: Sendable {
 
     private static let record = "RESTORE"
     /// The log index that is assigned to the restored state; all entries of the new log get higher indices.
-    private static let baseIndex: UInt64 = 1
+    private static let baseIndex = RaftRows.Applied.restoredIndex
 
     private let source: String
     private let destination: String
@@ -142,11 +142,9 @@ package struct ClusterRestore: Sendable {
     // MARK: Steps
 
     private func copy(to path: String, _ identity: [UInt8], now: Timestamp, mayLackWrites: Bool) throws(HoldfastError) {
-        var applied = RaftRows.Applied()
         // The restored store may use every feature of this version, so record the newest command version, which makes
         // replicas with an older program refuse the store.
-        (applied.index, applied.version) = (Self.baseIndex, FailoverCommand.versionMax)
-        (applied.time, applied.hasTime) = (now, true)
+        let applied = RaftRows.Applied.restored(at: now, version: FailoverCommand.versionMax)
         var restoration = Restoration(FailoverStateMachine.storeID(of: identity), epochSeen: epochSeen ?? 0)
         let clock = try StoreReader.open(source).withSnapshot { (view) throws(HoldfastError) in
             try view.clockForReplicas(at: SystemTime().reading)

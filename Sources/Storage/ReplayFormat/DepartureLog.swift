@@ -75,6 +75,12 @@ package struct DepartureLog: Sendable, Hashable {
         add(Run(source: nil, numbers: positions, reason: reason))
     }
 
+    mutating func shiftPositions(by offset: UInt64) {
+        for (index, run) in runs.enumerated() where run.source == nil {
+            runs[index].numbers = run.numbers.shifted(by: offset)
+        }
+    }
+
     private mutating func add(_ run: Run) {
         if let last = runs.lastIndex(where: { $0.source == run.source }), runs[last].reason == run.reason,
             runs[last].numbers.upperBound < .max, runs[last].numbers.upperBound + 1 == run.numbers.lowerBound

@@ -31,6 +31,25 @@ package enum RaftRows {
 
         package init() {}
 
+        /// The row of a state that a restore or a rollback has made, which belongs to no entry of its log.
+        ///
+        /// Its index is 1, because a replica with index 0 counts as empty.
+        package static func restored(at time: Timestamp?, version: UInt32) -> Self {
+            var applied = Self()
+            applied.index = restoredIndex
+            applied.version = version
+            applied.time = time ?? applied.time
+            applied.hasTime = time != nil
+            return applied
+        }
+
+        package static let restoredIndex: UInt64 = 1
+
+        /// Whether the state was restored, and no command has been applied since.
+        package var isRestored: Bool { index == Self.restoredIndex && command == .zero }
+        /// The index of the last command that was applied from this log; 0 if there is none.
+        package var lastCommandIndex: UInt64 { isRestored ? 0 : index }
+
         /// The row's fields.
         package func encoded() -> [UInt8] {
             var bytes: [UInt8] = []

@@ -92,6 +92,13 @@ extension Removal.Intent {
     }
 }
 
+extension ClosedRange<UInt64> {
+    /// The range with `offset` added to both ends; it saturates, because an operator can select an open-ended range.
+    func shifted(by offset: UInt64) -> Self {
+        (Swift.min(lowerBound, .max - offset) + offset)...(Swift.min(upperBound, .max - offset) + offset)
+    }
+}
+
 extension [UInt8] {
     /// Appends both ends of a range.
     package mutating func append(range: ClosedRange<UInt64>) {

@@ -37,6 +37,29 @@ package struct RequeueLog: Sendable, Hashable {
     /// Notes that rows of the superblock may have been lost.
     package mutating func distrust() { isIncomplete = isIncomplete || !fields.isEmpty }
 
+    /// The log for a copy in which each queue's positions are higher by its `offset`, which also changes the trace.
+    ///
+    /// If the rows are not valid for `oldTrace`, the result says that any entry may have been queued again.
+    func shifted(by offset: (_ queue: UInt32) -> UInt64, oldTrace: UInt64, newTrace: UInt64) -> Self {
+        guard !fields.isEmpty else { return self }
+        var log = Self()
+        let isSuperseded = fields[Self.singleRowKey]?.starts(with: [UInt8](bigEndian: oldTrace)) == true
+        log.isIncomplete = isIncomplete || isSuperseded || fields[Self.traceKey] != [UInt8](bigEndian: oldTrace)
+        log.fields = [Self.traceKey: [UInt8](bigEndian: newTrace), Self.singleRowKey: Self.invalidSingleRow]
+        for (key, stored) in fields where key.starts(with: RequeueRow.keyPrefix) {
+            guard var row = try? RequeueRow(key: key, decoding: stored.span) else {
+                log.isIncomplete = true
+                break
+            }
+            for (index, run) in row.runs.enumerated() {
+                let start = run.start.store == nil ? run.start.advanced(by: offset(run.start.queue)) : run.start
+                row.runs[index] = RequeueRun(run.positions.shifted(by: offset(row.queue)), from: start)
+            }
+            log.fields[row.key] = row.encoded()
+        }
+        return log
+    }
+
     /// Decodes the row of release 1.1.0, and returns the runs of each queue; nil unless it has the given trace.
     package static func runs(inSingleRow fields: Span<UInt8>, trace: UInt64) throws(FormatError)
         -> [UInt32: [RequeueRun]]?

@@ -90,6 +90,23 @@ package struct RetainedChanges: Sendable, Hashable {
     /// When the store was last restored from a source that may have lacked writes; nil if it never was.
     package var lastRestore: Timestamp? { restores.last { !$0.isMigration }?.at }
 
+    /// When the replicas with the identity `store` were last rolled back; nil if they never were.
+    ///
+    /// A rollback is the only restore that keeps the identity of its source.
+    package func lastRollback(of store: StoreID) -> Timestamp? { restores.last { $0.source == store }?.at }
+
+    /// Adds each queue's `offset` to the positions that are recorded for it.
+    ///
+    /// The receipts of moves stay, because a mover verifies each one against its source, which can be in any store.
+    package mutating func shiftPositions(of queues: [RegionRow], by offset: (_ queue: UInt32) -> UInt64) {
+        let oldTrace = requeueTrace(queues)
+        for (index, removal) in removals.enumerated() {
+            removals[index].intent.positions = removal.intent.positions.shifted(by: offset(removal.intent.queue))
+        }
+        for queue in departures.keys { departures[queue]?.shiftPositions(by: offset(queue)) }
+        requeues = requeues.shifted(by: offset, oldTrace: oldTrace, newTrace: requeueTrace(queues))
+    }
+
     /// Records a restore, and evicts the oldest one if there are too many.
     package mutating func add(_ restore: RestoreRecord) {
         restores = (restores + [restore]).suffix(RestoreRecord.countMax)

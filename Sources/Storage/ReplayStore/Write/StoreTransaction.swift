@@ -15,6 +15,7 @@ package import ReplayFormat
 package struct StoreTransaction: RowReader, ~Copyable {
     package let core: StoreCore
     package var storeID: StoreID { core.superblock.store }
+    package var lastRollback: Timestamp? { core.changesKept.lastRollback(of: storeID) }
 
     init(_ core: StoreCore) {
         self.core = core

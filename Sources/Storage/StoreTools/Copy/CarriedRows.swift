@@ -19,14 +19,19 @@ struct CarriedRows: Sendable, Equatable {
 
     init() {}
 
-    /// Computes the checksums of the store that `view` reads; the table `raft` is included only if `withLog` is true.
-    init(_ view: borrowing StoreView, withLog: Bool = true) throws(HoldfastError) {
+    /// Computes the checksums that the store which `view` reads must have after `rewriting`.
+    init(_ view: borrowing StoreView, after rewriting: Rewriting = Rewriting()) throws(HoldfastError) {
+        let shift = try rewriting.shift(of: view)
         let regions = try view.regionRows()
         let known = Set(regions.map(\.1.number))
-        for (region, row) in regions { take(region, row) }
-        for table in view.tables where Self.isCarried(table, known) && (table != .raft || withLog) {
+        for (region, row) in regions { take(region, shift.applied(to: row)) }
+        for table in view.tables where Self.isCarried(table, known) && (table != .raft || rewriting.keepsLog) {
             try view.scan(table) { (key, value) throws(HoldfastError) in
-                take(table, key, value)
+                if let (newKey, newValue) = try shift.applied(toRow: key, value, in: table) {
+                    take(table, newKey, newValue.span)
+                } else {
+                    take(table, key, value)
+                }
                 return true
             }
         }

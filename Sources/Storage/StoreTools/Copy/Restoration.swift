@@ -24,6 +24,8 @@ package struct Restoration: Sendable, Hashable {
     package var log: Log?
     /// Whether the original store may have accepted writes after the source was copied, as is true of any backup.
     package var mayLackWrites = true
+    /// The position to which the head of each queue moves, as ``PositionShift`` describes; nil keeps the positions.
+    package var headPosition: UInt64?
 
     package init(_ identity: StoreID, epochSeen: UInt64?) { (self.identity, self.epochSeen) = (identity, epochSeen) }
 
@@ -57,6 +59,7 @@ package struct Restoration: Sendable, Hashable {
     func change(_ superblock: inout Superblock, of view: borrowing StoreView) throws(HoldfastError) {
         (superblock.store, superblock.backedUp) = (identity, nil)
         if let source = try view.deployment() { superblock.setFeatures(for: try restored(source).leases) }
+        if headPosition != nil { superblock.incompatibleFeatures |= Superblock.startPositionFeature }
         if let log {
             superblock.mode = .replicated(cluster: log.cluster)
             superblock.clock = log.clock
@@ -70,10 +73,10 @@ package struct Restoration: Sendable, Hashable {
     func rows(replacing view: borrowing StoreView, copiedFrom original: StoreID) throws(HoldfastError) -> [(
         table: Table, key: [UInt8], fields: [UInt8]
     )] {
-        guard let source = try view.deployment() else { return [] }
-        let machine = try restored(source)
         var rows: [(table: Table, key: [UInt8], fields: [UInt8])] = []
         if let log { rows.append((.raft, RaftRows.appliedKey, log.applied.encoded())) }
+        guard let source = try view.deployment() else { return rows }
+        let machine = try restored(source)
         rows += MachineRows.rows(machine, over: source).map { (.controller, $0.key, $0.fields) }
         if machine.leases != source.leases {
             let fields = ControllerRows.leases(machine.configuration.leaseMilliseconds, machine.leases)
@@ -81,12 +84,13 @@ package struct Restoration: Sendable, Hashable {
         }
         if view.superblock.hasWAL {
             // A write-ahead log that names another store is reset, which finds the databases that need a resync. Only a
-            // complete log may continue in the new store.
-            if !mayLackWrites, let fields = try view.row(WALState.key, in: .controller) {
+            // complete log may continue in the new store. A rollback keeps the identity, so its log names no store.
+            if let fields = try view.row(WALState.key, in: .controller) {
                 var wal = try StoreRewrite.verified(.controller) { () throws(FormatError) in
                     try WALState(decoding: fields.span)
                 }
-                if wal.store == original { wal.store = identity }
+                if !mayLackWrites, wal.store == original { wal.store = identity }
+                if mayLackWrites, wal.store == identity { wal.store = StoreID(high: 0, low: 0) }
                 rows.append((.controller, WALState.key, wal.encoded()))
             }
         } else if mayLackWrites {

@@ -141,7 +141,7 @@ package enum StoreCompact {
         let (rewritten, superblock, carried, source) = try reader.withSnapshot { (view) throws(HoldfastError) in
             var rewrite = StoreRewrite(rewriting: rewriting, codec: codec)
             let superblock = try rewrite.copy(view, to: builder)
-            let carried = try CarriedRows(view, withLog: rewriting.keepsLog)
+            let carried = try CarriedRows(view, after: rewriting)
             return (rewrite.report, superblock, carried, view.superblock.store)
         }
         try verify(destination, file, superblock, carried)

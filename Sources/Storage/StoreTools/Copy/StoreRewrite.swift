@@ -32,6 +32,12 @@ package struct Rewriting: Sendable {
 
     var restoration: Restoration? { if case .restored(let restoration) = purpose { restoration } else { nil } }
 
+    /// How the positions in the copy differ from those in the source, which `view` reads.
+    func shift(of view: borrowing StoreView) throws(HoldfastError) -> PositionShift {
+        guard let head = restoration?.headPosition else { return PositionShift() }
+        return try PositionShift(of: view, toHead: head)
+    }
+
     /// The default zstd level for merged blocks; it is higher than for an append, because latency does not matter here.
     static let mergeLevel = 3
 }
@@ -44,6 +50,7 @@ struct StoreRewrite {
     /// The numbers and sizes of the blocks and entries that have been copied so far.
     private(set) var report = StoreCompact.Report()
     private(set) var usedDictionaries: Set<UInt32> = []
+    private(set) var shift = PositionShift()
 
     /// The superblock of the copy.
     private func superblock(of view: borrowing StoreView) throws(HoldfastError) -> Superblock {
@@ -71,6 +78,7 @@ struct StoreRewrite {
             done += 1
             StoreProgress.note(.copy, done, of: total)
         }
+        shift = try rewriting.shift(of: view)
         let rows = try view.regionRows()
         let known = Set(rows.map(\.1.number))
         var dictionaries = try view.dictionaries()
@@ -97,7 +105,8 @@ struct StoreRewrite {
             }
             try view.scan(table) { (key, value) throws(HoldfastError) in
                 _ = try Self.verified(table) { () throws(FormatError) in try Row.open(value, key: key, in: table) }
-                try builder.putRaw(value.array, key: key, in: table)
+                let shifted = try shift.applied(toRow: key, value, in: table)
+                try builder.putRaw(shifted?.value ?? value.array, key: shifted?.key ?? key, in: table)
                 count()
                 return true
             }
@@ -114,6 +123,7 @@ struct StoreRewrite {
         let superblock = try superblock(of: view)
         var kept = view.retainedChanges()
         kept.requeues = try view.requeueLog()
+        shift.apply(to: &kept, queues: rows.map(\.1))
         try rewriting.restoration?.record(in: &kept, of: view)
         try builder.finish(superblock, kept)
         return superblock
@@ -130,8 +140,14 @@ struct StoreRewrite {
     ) throws(HoldfastError) {
         let table = Table.queue(row.number)
         try builder.make(table)
-        let store = try superblock(of: view).store
-        var queue = QueueRewrite(row: row, rewriting: rewriting, store: store, codec: codec, encoder: encoder)
+        var queue = QueueRewrite(
+            row: row,
+            rewriting: rewriting,
+            store: try superblock(of: view).store,
+            positionOffset: shift.offset(of: row.number),
+            codec: codec,
+            encoder: encoder
+        )
         try view.forEachBlock(of: row.number) { (block) throws(HoldfastError) in
             try queue.take(try Self.verified(table) { () throws(FormatError) in try block.verified() }, builder)
             count()
@@ -144,7 +160,7 @@ struct StoreRewrite {
         report.blocksAfter += queue.blocksAfter
         report.storedBefore &+= row.storedBytes
         report.storedAfter &+= queue.storedBytes
-        var written = row
+        var written = shift.applied(to: row)
         written.storedBytes = queue.storedBytes
         try builder.put(written.encoded(), key: Key.region(region), in: .regions)
     }
@@ -171,6 +187,7 @@ private struct QueueRewrite {
     let row: RegionRow
     let rewriting: Rewriting
     let store: StoreID
+    let positionOffset: UInt64
     let codec: FrameCodec
     /// Compresses the new blocks; it differs from `codec` if the copy does not keep the source's dictionaries.
     let encoder: FrameCodec
@@ -208,7 +225,7 @@ private struct QueueRewrite {
         let isEncodedAgain =
             rewriting.level != nil || rewriting.trainsDictionary || first.dictionary != nil && encoder !== codec
         let isWhole = group.count == 1 && !hasOthers && !isEncodedAgain
-        let (header, bytes) = try isWhole ? (group[0].header, group[0].bytes(in: store)) : merged()
+        let (header, bytes) = try isWhole ? group[0].moved(to: store, positionOffset: positionOffset) : merged()
         if let dictionary = header.dictionary { usedDictionaries.insert(dictionary) }
         try builder.putRaw(bytes, key: Key.number(header.firstPosition), in: .queue(row.number))
         storedBytes &+= UInt64(bytes.count + 8)
@@ -249,18 +266,19 @@ private struct QueueRewrite {
         }
         let level = rewriting.level ?? Rewriting.mergeLevel
         let frame = PreparedFrame(entries, codec: encoder, level: level, isThorough: true)
-        let position = max(row.headPosition, group[0].header.firstPosition)
+        let position = max(row.headPosition, group[0].header.firstPosition) + positionOffset
         let header = frame.header(store: store, queue: row.number, at: position, chain: &before)
         return (header, header.block(with: frame.bytes))
     }
 }
 
 extension VerifiedBlock {
-    /// The block's bytes, with `store` as the store's identity.
-    fileprivate func bytes(in store: StoreID) -> [UInt8] {
-        guard store != header.store else { return bytes }
+    /// The same block in `store`, with positions that are higher by `positionOffset`.
+    fileprivate func moved(to store: StoreID, positionOffset: UInt64) -> (header: BlockHeader, bytes: [UInt8]) {
+        guard store != header.store || positionOffset > 0 else { return (header, bytes) }
         var header = header
         header.store = store
-        return header.block(with: Array(bytes[header.size..<(header.size + header.frameLength)]))
+        header.firstPosition += positionOffset
+        return (header, header.block(with: Array(bytes[header.size..<(header.size + header.frameLength)])))
     }
 }
