@@ -52,25 +52,6 @@ struct PlugRecoveryTests {
         await plugs.end()
     }
 
-    @Test("an older state is restored on purpose, on all members, and the engine goes on") func rollback() async throws
-    {
-        let plugs = try await Plugs()
-        let (old, copy) = (plugs.directory.appending("old"), plugs.directory.appending("rollback"))
-        try await plugs.append(1...5)
-        try plugs[0].snapshot(to: old)
-        try await plugs.append(6...9)
-        try plugs[0].restore(from: old)
-        #expect(try await Plugs.count(plugs[0]) == 9)
-        try RaftPlug.copyForRollback(old, to: copy)
-        for member in 0..<3 { try plugs[member].restore(from: copy) }
-        for member in 0..<3 { #expect(try await Plugs.count(plugs[member]) == 5) }
-        // The controller's session is newer than this state, so its first call can fail.
-        try await until { await Self.code { try await plugs.append(6...7, to: 1) } == nil }
-        for member in 0..<3 { #expect(try await Plugs.count(plugs[member]) == 7) }
-        #expect(await Self.code { try RaftPlug.copyForRollback(old, to: copy) } == .alreadyExists)
-        await plugs.end()
-    }
-
     @Test("a member whose state was wrong does not start from a snapshot of this state") func wrongSnapshot()
         async throws
     {

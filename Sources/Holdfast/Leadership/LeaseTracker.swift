@@ -48,6 +48,9 @@ package final class LeaseTracker: Sendable {
         }
     }
 
+    /// Forgets the pending change of primary, because a rollback lets another change have its number or a lower one.
+    package func restartWait() { state.withLock { $0.seen = nil } }
+
     /// The command that completes or aborts an overdue change of primary; nil if none is due.
     ///
     /// This ends automatic failovers, and changes whose initiator has gone away.

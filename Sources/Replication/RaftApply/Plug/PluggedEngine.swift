@@ -137,7 +137,7 @@ final class PluggedEngine: ConsensusEngine {
             if state.withLock({ $0.isClosed }) { throw stateMachine.failure ?? .plugClosed }
             throw Self.error(.logUnavailable, "the plug is not connected to it. Call 'connect'")
         }
-        let (before, key) = (stateMachine.applied.index, XXH3.hash128(entry.span))
+        let (before, key) = (stateMachine.lastCommandIndex, XXH3.hash128(entry.span))
         defer { state.withLock { $0.expected[key] = nil } }
         let index = try await waitForIndex { continuation in
             self.state.withLock { $0.expected[key] = continuation }

@@ -1,6 +1,7 @@
 private import Dispatch
 public import Holdfast
 internal import Platform
+internal import ReplayFormat
 public import ReplayStore
 
 /// Connects a replicated controller to a consensus engine that has apply, snapshot and restore callbacks.
@@ -113,9 +114,13 @@ public final class RaftPlug: Sendable {
             let scratch = path + ".new"
             try Self.removeLeftovers(of: scratch)
             let store = stateMachine.storeName
+            let wasRestored = stateMachine.holder.published.applied.isRestored
             var manifest = try await stateMachine.writeSnapshot(to: scratch)
             manifest.member = self.replica.options.name
-            try SnapshotFile(manifest, store: store).append(to: scratch)
+            // Until a command follows a rollback, the state has no index in this log. A member that has missed the
+            // rollback would take this snapshot for an old one.
+            let isRollback = wasRestored && manifest.index == RaftRows.Applied.restoredIndex
+            try SnapshotFile(manifest, store: store, isRollback: isRollback).append(to: scratch)
             try system { () throws(SystemError) in
                 try FileSystem.rename(scratch, to: path)
                 try FileSystem.syncDirectory(FileSystem.parent(of: path))
@@ -141,7 +146,8 @@ public final class RaftPlug: Sendable {
     /// Installs a snapshot from any member; has no effect if the local state is at least as recent.
     ///
     /// The snapshot is verified, and then replaces the state atomically. The engine may redeliver entries that the
-    /// snapshot includes; they are skipped.
+    /// snapshot includes; they are skipped. To go back to an older snapshot, or to start a new cluster from one, restore
+    /// the result of ``copyForRollback(_:to:epochSeen:)`` instead.
     ///
     /// - Throws: `HoldfastError`, with `damaged` if the file is incomplete or modified, `logWentBack` if it belongs to
     ///   another log, `needsSnapshot` if this member wrote it from a state that had diverged, `formatTooNew`, `full`,
@@ -150,44 +156,7 @@ public final class RaftPlug: Sendable {
         try wait { () async throws(HoldfastError) in
             let pause = try await self.pause()
             defer { pause.resume() }
-            let (replica, file) = (self.replica, try SnapshotFile(of: path))
-            guard file.manifest.member != replica.options.name || !replica.stateMachine.directory.distrusts(file.store)
-            else {
-                throw HoldfastError(
-                    code: .needsSnapshot,
-                    message:
-                        "This member wrote the snapshot '\(path)' from a state that was later found to be wrong. "
-                        + "Nothing was changed. Remove this member's data from the Raft engine, so that it "
-                        + "receives a snapshot from another member."
-                )
-            }
-            let isNew = try await replica.stateMachine.install(file.manifest, overNewer: file.isRollback) {
-                (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
-            }
-            guard isNew else { return }
-            self.engine.skip(through: replica.stateMachine.applied.index)
-            replica.hasNewState()
-        }
-    }
-
-    /// Makes a copy of a snapshot that members install even if their own state is newer.
-    ///
-    /// Use it for a deliberate rollback: pass the copy to the engine's own command for restoring a snapshot on all
-    /// members. The engine must continue with indices above those that it has already used.
-    ///
-    /// - Parameters:
-    ///   - path: A file that ``snapshot(to:)`` has written.
-    ///   - copy: The file to write, which must not exist.
-    /// - Throws: `HoldfastError`, with `damaged`, `alreadyExists`, `full` or `ioFailed`.
-    public static func copyForRollback(_ path: String, to copy: String) throws(HoldfastError) {
-        var file = try SnapshotFile(of: path)
-        file.isRollback = true
-        try file.copyStore(from: path, to: copy)
-        do throws(HoldfastError) {
-            try file.append(to: copy)
-        } catch {
-            try? FileSystem.remove(copy)
-            throw error
+            try await self.replica.restore(from: path, of: self.engine)
         }
     }
 

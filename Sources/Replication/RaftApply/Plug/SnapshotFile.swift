@@ -12,7 +12,13 @@ struct SnapshotFile: Codable {
     /// The name of the store from which the snapshot was taken, such as `store-1`, in its member's replica directory.
     var store: String
     /// Whether the snapshot is installed even over a newer state.
-    var isRollback = false
+    var isRollback: Bool
+
+    private enum CodingKeys: String, CodingKey {
+        case manifest = "manifest"
+        case store = "store"
+        case isRollback = "isRollback"
+    }
 
     private static let trailerBytesMax = 1 << 16
 
@@ -46,16 +52,14 @@ struct SnapshotFile: Codable {
         self = file
     }
 
-    init(_ manifest: SnapshotManifest, store: String) { (self.manifest, self.store) = (manifest, store) }
+    init(_ manifest: SnapshotManifest, store: String, isRollback: Bool) {
+        self.manifest = manifest
+        self.store = store
+        self.isRollback = isRollback
+    }
 
     /// Copies the store's file out of a snapshot; `copy` must not exist yet.
     func copyStore(from path: String, to copy: String) throws(HoldfastError) {
-        guard !FileSystem.exists(copy) else {
-            throw HoldfastError(
-                code: .alreadyExists,
-                message: "'\(copy)' exists already. Nothing was written; choose a new name."
-            )
-        }
         try system { () throws(SystemError) in
             let (source, copy) = (try File(path, O_RDONLY), try File(copy, O_RDWR | O_CREAT | O_EXCL))
             var left = manifest.bytes

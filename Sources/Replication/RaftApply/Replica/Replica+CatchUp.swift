@@ -27,6 +27,8 @@ struct ReplicaProgress: Sendable {
     /// See ``Replica/missingSnapshot``.
     var missingSnapshot: UInt64?
     var transfer = SnapshotTransfer()
+    /// See ``Replica/rollbacks``.
+    var rollbacks = 0
     /// Whether an entry did not fit on the disk, and is being retried.
     var isWaitingForSpace = false
     /// Whether the replica has stopped only because a report says that the log has lost commands.

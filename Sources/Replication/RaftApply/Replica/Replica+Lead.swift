@@ -12,6 +12,8 @@ internal import ReplayStore
 struct LeaderDuties: Sendable {
     /// The session for the leader's commands; nil unless this member is the leader.
     var session: ReplicaSession?
+    /// The task of the latest campaign, which can outlast the leadership if it waits for the disk.
+    var work: Task<Void, any Error>?
     /// Whether a compaction is due or running.
     var wantsCompaction = false
     var trimming = RetryState()
@@ -35,21 +37,21 @@ extension Replica {
                 await wait.pause(clock.source)
                 continue
             }
-            let work = Lock<Task<Void, any Error>?>(nil)
             var failure: HoldfastError?
             do {
-                try await campaign(work)
+                try await campaign()
                 wait = Backoff()
-            } catch let error as HoldfastError where error.code == .poisoned || error.code == .closed {
+            } catch let error as HoldfastError where error.code == .poisoned {
                 failure = error
             } catch {
-                // The leadership was lost, or the engine cannot be reached. This member campaigns again after a pause.
+                // The leadership was lost, the engine cannot be reached, or a snapshot has replaced the store that the
+                // work used. This member campaigns again after a pause.
                 options.logger.debug(
                     "The leadership has ended, or could not be obtained",
                     metadata: ["holdfast.error": "\(error)"]
                 )
             }
-            _ = await work.withLock { $0 }?.result
+            _ = await duties.withLock { $0.work.take() }?.result
             if let failure = failure ?? stateMachine.failure { return failure }
             await wait.pause(clock.source)
         }
@@ -57,12 +59,10 @@ extension Replica {
     }
 
     /// Campaigns once, and returns when the leadership has ended.
-    ///
-    /// `work` is set to the task that may still be running.
-    private func campaign(_ work: Lock<Task<Void, any Error>?>) async throws {
+    private func campaign() async throws {
         @Sendable func supervising(_ body: @escaping @Sendable () async throws -> Void) async throws {
             let task = Task { try await body() }
-            work.withLock { $0 = task }
+            duties.withLock { $0.work = task }
             try await supervise(task)
         }
         try await withThrowingTaskGroup { group in

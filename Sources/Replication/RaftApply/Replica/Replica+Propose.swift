@@ -8,13 +8,15 @@ package import ReplayStore
 ///
 /// Every retry of a command reuses its sequence number, so that `SessionTable` executes it at most once. Every command
 /// also carries the lowest sequence number still in flight, below which the replicas delete their cached outcomes. The
-/// session is opened by the first command, and a new one is opened if the replicas have evicted it.
+/// session is opened by the first command, and a new one is opened after an eviction or a rollback.
 ///
 /// Some engines cannot make a proposal conditional on leadership. With those, each leader fences its predecessors by
 /// expiring their sessions, which are never reopened: see ``takeOver()``.
 package final class ReplicaSession: Sendable {
     private struct State: Sendable {
         var session: SessionID?
+        /// The replica's count of rollbacks before the session was opened.
+        var rollbacks = 0
         /// Whether a later leader has expired the session.
         var isOver = false
         var next: UInt64 = 1
@@ -36,8 +38,17 @@ package final class ReplicaSession: Sendable {
         self.leadership = leadership
     }
 
-    /// Whether a later leader has expired this session, so that none of its commands can be executed any more.
-    var isOver: Bool { state.withLock { $0.isOver } }
+    /// Whether a later leader or a rollback has expired this session, so that none of its commands can be executed.
+    var isOver: Bool {
+        let rollbacks = replica.rollbacks
+        return state.withLock { $0.isOver || $0.rollbacks != rollbacks }
+    }
+
+    /// The session for the next command; nil if one must be opened, which a leader does only once.
+    private var usable: SessionID? {
+        let rollbacks = replica.rollbacks
+        return state.withLock { $0.rollbacks == rollbacks || endsWithLead ? $0.session : nil }
+    }
 
     /// Whether this is a leader's session that the next leader will expire.
     private var endsWithLead: Bool {
@@ -55,13 +66,21 @@ package final class ReplicaSession: Sendable {
 
     /// Executes a command on every replica, and returns its outcome; throws if the command was refused.
     package func execute(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {
+        let rollbacks = replica.rollbacks
         let outcome = try await replica.admitting(command) { () async throws(HoldfastError) in
             try await run { (id, respondedBelow) async throws(HoldfastError) in
                 try await replica.propose(command, as: id, respondedBelow: respondedBelow, while: leadership).outcome
             }
         }
-        if case .refused(let error) = outcome { throw error.at(replica.stateMachine.path) }
-        return outcome
+        guard case .refused(let error) = outcome else { return outcome }
+        // A rollback takes the log's time back, so a command from before it seems to come from a wrong clock.
+        if error.code == .clockStep, replica.rollbacks != rollbacks {
+            throw HoldfastError(
+                code: .sessionExpired,
+                message: "The cluster was rolled back during the call. Retry it."
+            )
+        }
+        throw error.at(replica.stateMachine.path)
     }
 
     /// Makes every replica store its digest at one entry, and returns the index of that entry.
@@ -78,7 +97,9 @@ package final class ReplicaSession: Sendable {
         _ body: @Sendable (ProposalID, _ respondedBelow: UInt64) async throws(HoldfastError) -> Value
     ) async throws(HoldfastError) -> Value {
         let session = try await current()
-        let (sequence, respondedBelow) = try state.withLock { (state) throws(HoldfastError) in
+        let numbers = try state.withLock { (state) throws(HoldfastError) -> (UInt64, UInt64)? in
+            // Another task may have replaced the session, and with it the sequence numbers.
+            guard state.session == session else { return nil }
             let sequence = state.next
             guard sequence - state.respondedBelow < ReplicationLimits.sessionWindow else {
                 throw HoldfastError(
@@ -93,6 +114,7 @@ package final class ReplicaSession: Sendable {
             assert(isNew, "the sequence number \(sequence) of \(session) is used twice")
             return (sequence, state.respondedBelow)
         }
+        guard let (sequence, respondedBelow) = numbers else { return try await run(body) }
         defer {
             // Release the sequence number even if the outcome is unknown. Once the session's low-water mark,
             // `respondedBelow`, passes it, the replicas will not execute a delayed copy of the command.
@@ -114,16 +136,17 @@ package final class ReplicaSession: Sendable {
     }
 
     private func current() async throws(HoldfastError) -> SessionID {
-        if let session = state.withLock({ $0.session }) { return session }
+        if let usable { return usable }
         do {
             try await opening.take()
         } catch {
             throw HoldfastError.notProposed
         }
         defer { opening.give() }
-        if let session = state.withLock({ $0.session }) { return session }
+        if let usable { return usable }
+        let rollbacks = replica.rollbacks
         let session = try await replica.openSession(ofLeader: endsWithLead)
-        state.withLock { $0 = State(session: session) }
+        state.withLock { $0 = State(session: session, rollbacks: rollbacks) }
         return session
     }
 }
@@ -296,8 +319,8 @@ extension Replica {
                 code: .sessionExpired,
                 message:
                     "The session \(id.session) has expired, or no longer stores the outcome of its command "
-                    + "\(id.sequence). This attempt was not executed, but an earlier attempt may have been. Open "
-                    + "a new session."
+                    + "\(id.sequence). This attempt was not executed, but an earlier attempt may have been. "
+                    + "Retry the call, which opens a new session."
             )
         case .overloaded:
             throw HoldfastError(

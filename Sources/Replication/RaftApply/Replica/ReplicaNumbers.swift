@@ -22,8 +22,12 @@ struct ReplicaNumbers: Sendable {
     private static let blocksMax = 1024
 
     /// The origin of the identities that a member assigns.
-    static func origin(_ store: StoreID, member: String) -> RegionID {
-        RegionID(stringLiteral: "\(store).\(hexadecimal(XXH3.hash64(Array(member.utf8).span)))")
+    ///
+    /// It changes with each rollback, which makes the queues forget identities that receivers have already seen.
+    static func origin(_ store: StoreID, member: String, rolledBackAt: Timestamp?) -> RegionID {
+        var name = Array(member.utf8)
+        if let rolledBackAt { name.append(bigEndian: rolledBackAt.milliseconds) }
+        return RegionID(stringLiteral: "\(store).\(hexadecimal(XXH3.hash64(name.span)))")
     }
 
     /// Creates an allocator whose numbers follow those that `time` stands for, and `last`, the highest accepted one.
@@ -56,14 +60,15 @@ extension Replica {
         if numbers.withLock({ $0 == nil }) {
             // The first sequence number must be above all those of an earlier process with this member name. The queues
             // know them after a linearizable read, even if that process had a fast clock. The time covers queues that
-            // have been removed, and a log that was rolled back to an older state.
+            // have been removed.
             try await wait(for: .linearizable)
             let time = max(clock.now.time, Timestamp(milliseconds: clock.source.wallMilliseconds))
-            let origin = ReplicaNumbers.origin(stateMachine.store.storeID, member: options.name)
-            let last = try await stateMachine.store.transact { (transaction) throws(HoldfastError) in
-                try transaction.lastSequence(of: origin)
+            let member = options.name
+            let first = try await stateMachine.store.transact { (transaction) throws(HoldfastError) in
+                let rollback = transaction.lastRollback
+                let origin = ReplicaNumbers.origin(transaction.storeID, member: member, rolledBackAt: rollback)
+                return ReplicaNumbers(origin, at: time, after: try transaction.lastSequence(of: origin))
             }
-            let first = ReplicaNumbers(origin, at: time, after: last)
             numbers.withLock { $0 = $0 ?? first }
         }
         return numbers.withLock { numbers in

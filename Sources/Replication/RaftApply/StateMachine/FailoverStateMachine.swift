@@ -175,6 +175,9 @@ public final class FailoverStateMachine: OnDiskStateMachine {
     /// The last entry whose effects are visible to reads.
     public var applied: AppliedPosition { holder.published.applied.position }
 
+    /// The index of the last applied command, which is 0 for a restored state that no command has followed.
+    var lastCommandIndex: UInt64 { holder.published.applied.lastCommandIndex }
+
     /// The failover machine as of the last entry applied; nil before the deployment is configured.
     public var machine: FailoverMachine? { holder.published.machine }
 
@@ -257,7 +260,7 @@ public final class FailoverStateMachine: OnDiskStateMachine {
         var last = holder.published.applied
         for entry in entries {
             let command = XXH3.hash128(entry.command.span)
-            guard entry.index > last.index else {
+            guard entry.index > last.lastCommandIndex else {
                 results += try await batch.commit(to: store, holder)
                 guard entry.index < last.index || command == last.command else { throw Self.conflict(entry.index) }
                 results.append(AppliedEntry(index: entry.index, id: nil, outcome: .skipped))

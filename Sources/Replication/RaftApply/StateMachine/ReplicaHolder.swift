@@ -21,11 +21,14 @@ final class ReplicaHolder: Sendable {
         }
     }
 
+    /// When the copy for the last rollback was made, which identifies the history of this state; nil without one.
+    let rolledBackAt: Timestamp?
     private let working: Lock<ReplicaState>
     private let visible: Lock<Published>
 
     init(_ transaction: borrowing StoreTransaction) throws(HoldfastError) {
         let state = try ReplicaState(transaction)
+        rolledBackAt = transaction.lastRollback
         working = Lock(state)
         visible = Lock(Published(state))
     }

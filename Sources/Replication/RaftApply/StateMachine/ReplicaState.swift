@@ -73,7 +73,7 @@ struct ReplicaState: Sendable {
         _ transaction: inout StoreTransaction
     ) throws(HoldfastError) -> AppliedEntry {
         // A second execution of an entry would make this replica diverge, and would be stored.
-        precondition(entry.index > applied.index, "entry \(entry.index) is executed after \(applied.index)")
+        precondition(entry.index > applied.lastCommandIndex, "entry \(entry.index) is executed after \(applied.index)")
         let outcome = try outcome(of: envelope, at: entry.index, digest, &transaction)
         applied.index = entry.index
         applied.term = entry.term

@@ -1,0 +1,75 @@
+internal import Holdfast
+private import Logging
+internal import Platform
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+// Installs the snapshots that a callback-based engine delivers, including those that roll the cluster back.
+
+extension Replica {
+    /// Installs a snapshot file unless it is outdated; the apply loop must be paused.
+    func restore(from path: String, of engine: PluggedEngine) async throws(HoldfastError) {
+        let file = try SnapshotFile(of: path)
+        guard file.manifest.member != options.name || !stateMachine.directory.distrusts(file.store) else {
+            throw HoldfastError(
+                code: .needsSnapshot,
+                message:
+                    "This member wrote the snapshot '\(path)' from a state that was later found to be wrong. "
+                    + "Nothing was changed. Remove this member's data from the Raft engine, so that it "
+                    + "receives a snapshot from another member."
+            )
+        }
+        let before = stateMachine.holder
+        // An engine restores its last snapshot at each start, before it delivers an entry.
+        let isRunning = engine.handed.last > 0
+        let isInstalled = try await stateMachine.install(file.manifest, overNewer: file.isRollback) {
+            (copy) throws(HoldfastError) in try file.copyStore(from: path, to: copy)
+        }
+        guard isInstalled else {
+            if isRunning, file.manifest.index < stateMachine.applied.index { logIgnored(file.manifest) }
+            return
+        }
+        // A member that has missed a rollback learns of it from a later snapshot.
+        if stateMachine.holder.rolledBackAt != before.rolledBackAt || file.isRollback && isRunning {
+            abandonHistory()
+            logRollback(replacing: before)
+        }
+        engine.skip(through: stateMachine.applied.index)
+        hasNewState()
+    }
+
+    /// How many rollbacks this replica has installed since it was created; each one ends all sessions.
+    var rollbacks: Int { progress.withLock { $0.rollbacks } }
+
+    /// Ends the work that is based on the state before a rollback.
+    private func abandonHistory() {
+        duties.withLock { $0.work }?.cancel()
+        progress.withLock { $0.rollbacks += 1 }
+        leases.restartWait()
+    }
+
+    private func logIgnored(_ manifest: SnapshotManifest) {
+        options.logger.warning(
+            "An older snapshot was ignored; to roll back to it, restore the result of copyForRollback",
+            metadata: ["holdfast.index": "\(manifest.index)", "holdfast.applied": "\(stateMachine.applied.index)"]
+        )
+    }
+
+    private func logRollback(replacing before: ReplicaHolder) {
+        guard let old = before.published.machine, let new = stateMachine.machine else { return }
+        let metadata: Logger.Metadata = [
+            "holdfast.epoch": "\(new.epoch)", "holdfast.primary": "\(new.actingPrimary)",
+            "holdfast.formerEpoch": "\(old.epoch)", "holdfast.formerPrimary": "\(old.actingPrimary)",
+        ]
+        options.logger.notice("The replica was rolled back to a snapshot", metadata: metadata)
+        guard new.epoch < old.epoch || new.epoch == old.epoch && new.actingPrimary != old.actingPrimary else { return }
+        options.logger.error(
+            """
+            The rollback has taken the epoch back, so a former primary may write again; stop the writers, take a \
+            snapshot, and roll back to it with the former epoch as epochSeen
+            """,
+            metadata: metadata
+        )
+    }
+}

@@ -1,0 +1,88 @@
+import Holdfast
+import HoldfastTesting
+import Platform
+import RaftApply
+import TestSupport
+
+/// Two plugs on an engine that commits each entry at once, from index 1 on, and that can restore a snapshot on both.
+///
+/// The first plug is the leader.
+final class RollbackCluster: Sendable {
+    let directory: TemporaryDirectory
+    let plugs: [RaftPlug]
+    /// The controller of the first plug, which keeps its session across calls.
+    let controller: ReplicatedController
+    let logged = LogLines()
+    private let lastIndex = Lock<UInt64>(0)
+
+    /// Starts the members from a snapshot, or else configures them.
+    init(
+        from snapshot: String? = nil,
+        whileLeading: (@Sendable (Replica) async throws -> Void)? = nil
+    ) async throws {
+        directory = try TemporaryDirectory()
+        var plugs: [RaftPlug] = []
+        for name in ["m0", "m1"] {
+            let plug = try await Plugs.open(directory.appending(name), name, whileLeading: whileLeading) {
+                [logged] in $0.logger = logged.logger
+            }
+            plugs.append(plug)
+        }
+        self.plugs = plugs
+        controller = ReplicatedController(plugs[0])
+        if let snapshot { try restore(snapshot) }
+        for (member, plug) in plugs.enumerated() { plug.connect(isLeading: { member == 0 }, propose: commit) }
+        if snapshot == nil { try await controller.configure(Replicas.configuration) }
+    }
+
+    private func commit(_ entry: [UInt8]) {
+        lastIndex.withLock { index in
+            index += 1
+            for plug in plugs { plug.apply(entry, at: index) }
+        }
+    }
+
+    func newPath() -> String { directory.appending("snapshot-\(UInt64.random(in: 0...(.max)))") }
+
+    func backUp() throws -> String {
+        let path = newPath()
+        try plugs[0].snapshot(to: path)
+        return path
+    }
+
+    func copy(_ backup: String, epochSeen: UInt64? = nil) throws -> String {
+        let path = newPath()
+        if let epochSeen {
+            try RaftPlug.copyForRollback(backup, to: path, epochSeen: epochSeen)
+        } else {
+            try RaftPlug.copyForRollback(backup, to: path)
+        }
+        return path
+    }
+
+    /// Runs `body` while the engine commits nothing.
+    func betweenEntries(_ body: () throws -> Void) throws { try lastIndex.withLock { _ in try body() } }
+
+    func restore(_ path: String) throws { try betweenEntries { for plug in plugs { try plug.restore(from: path) } } }
+
+    func append(_ numbers: ClosedRange<UInt64>) async throws {
+        try await controller.append(numbers.map { Replicas.write($0) }, to: "eu")
+    }
+
+    /// The queue of "eu" on the follower.
+    var entries: [QueueEntry] {
+        get async throws { Array(try await ReplicatedController(plugs[1]).head(of: "eu", .linearizable)) }
+    }
+
+    /// Stops the members, and returns whether their states were equal.
+    func end() async throws -> Bool {
+        let index = try await controller.checkDigest()
+        var digests: Set<String?> = []
+        for plug in plugs {
+            try await plug.replica.wait(for: .index(index))
+            digests.insert(try await plug.replica.stateMachine.storedDigests()[index])
+        }
+        for plug in plugs { await plug.close() }
+        return digests.count == 1 && !digests.contains(nil)
+    }
+}

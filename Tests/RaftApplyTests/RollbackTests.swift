@@ -1,0 +1,193 @@
+import Foundation
+import Holdfast
+import HoldfastTesting
+import Platform
+import RegionFailover
+import ReplayFormat
+import ReplayStore
+import TestSupport
+import Testing
+
+@testable import RaftApply
+
+@Suite("Rolling plugs back to a snapshot", .throttled) struct RollbackTests {
+    @Test("only a copy for a rollback replaces a newer state, and the callers go on") func replaces() async throws {
+        let cluster = try await RollbackCluster()
+        try await cluster.append(1...5)
+        let backup = try cluster.backUp()
+        try await cluster.append(6...9)
+        try cluster.restore(backup)
+        #expect(try await cluster.entries.count == 9)
+        #expect(cluster.logged.count("An older snapshot was ignored") == 2)
+        try cluster.restore(try cluster.copy(backup))
+        try await cluster.controller.append([Replicas.write(5), Replicas.write(7)], to: "eu", ifEpoch: 1)
+        #expect(try await cluster.entries.map(\.write) == [1, 2, 3, 4, 5, 7].map { Replicas.write($0) })
+        #expect(try await cluster.controller.statistics().filter(\.needsResync).map(\.region) == ["ap", "eu"])
+        #expect(cluster.logged.count("The rollback has taken the epoch back") == 0)
+        #expect(try await cluster.end())
+    }
+
+    @Test("no command with a position from before a rollback has an effect, even after a second one") func late()
+        async throws
+    {
+        let cluster = try await RollbackCluster()
+        let controller = cluster.controller
+        try await cluster.append(1...5)
+        let backup = try cluster.backUp()
+        let queue = try #require(try await controller.statistics().first { $0.region == "eu" }?.queue)
+        for _ in 0..<2 {
+            try await cluster.append(6...9)
+            let read = try await cluster.entries.map(\.position)
+            let (first, last) = (read[0], read[8])
+            try cluster.restore(try cluster.copy(backup))
+            try await cluster.append(11...20)
+            let commands: [FailoverCommand] = [
+                .acknowledge("eu", through: first, batch: nil, ifEpoch: nil),
+                .acknowledge(
+                    "eu",
+                    through: last,
+                    batch: SentBatch(queue: queue, entries: 9, goneBefore: 0),
+                    ifEpoch: 1
+                ),
+                .park("eu", ParkedEntries(queue: queue, positions: first...last, cause: .key, attempts: 1, reason: "")),
+                .take("eu", through: .init(queue: queue, position: last)),
+            ]
+            for command in commands
+                + Removal.Action.allCases.map({ .remove($0, [first, last], of: "eu", queue: queue) })
+            {
+                _ = try await controller.target.perform(command, adding: [])
+                #expect(try await cluster.entries.map(\.write.sequence) == Array(1...5) + (11...20), "\(command)")
+            }
+        }
+        #expect(try await cluster.end())
+    }
+
+    @Test("the leader's work starts anew, although a region has not responded") func delivering() async throws {
+        let received = Lock<[UInt64]>([])
+        let cluster = try await RollbackCluster { replica in
+            let sink: ReplaySink = { batch in
+                received.withLock { $0 += batch.entries.map(\.write.sequence) }
+                // The region responds to the first batch only when that send is cancelled.
+                if batch.entries.first?.write.sequence == 1 { await QueueSignal().wait(for: nil, after: 0) }
+            }
+            try await ReplayService(ReplicatedController(replica), sinks: ["eu": sink]).run()
+        }
+        var settings = ReplaySettings.standard
+        settings.timeoutMilliseconds = 3_600_000
+        try await cluster.controller.setReplaySettings(settings, for: "eu")
+        let backup = try cluster.backUp()
+        try await cluster.append(1...5)
+        try await until { received.withLock { !$0.isEmpty } }
+        try cluster.restore(try cluster.copy(backup))
+        try await cluster.append(11...20)
+        try await until { try await cluster.entries.isEmpty }
+        #expect(received.withLock { Set($0).isSuperset(of: 11...20) })
+        #expect(try await cluster.end())
+    }
+
+    @Test("dead letters, gaps and the records of departed and retried writes move with the positions") func records()
+        async throws
+    {
+        let cluster = try await RollbackCluster()
+        let controller = cluster.controller
+        try await cluster.append(1...12)
+        let queue = try #require(try await controller.statistics().first { $0.region == "eu" }?.queue)
+        try await controller.acknowledge("eu", through: 1)
+        _ = try await controller.execute(.remove(.move, [2], of: "eu", queue: queue))
+        _ = try await controller.execute(.remove(.park, [3, 5, 6, 10], of: "eu", queue: queue))
+        _ = try await controller.execute(.remove(.drop, [8], of: "eu", queue: queue))
+        try await controller.dropDeadLetters("eu", .positions([6]))
+        // Writes 3 and 10 have the same key, so the retried one is older than that dead letter, despite its position.
+        try await controller.retryDeadLetters("eu", .positions([3]))
+        func records() async throws -> [String] {
+            let (entries, letters) = (try await cluster.entries, try await controller.deadLetters(for: "eu"))
+            let offset = entries[0].position - 4
+            #expect(try await controller.replacedDeadLetters("eu") == [5 + offset])
+            #expect(try await controller.undecidedDeadLetters("eu").isEmpty)
+            let stored = try await controller.replica.stateMachine.store.read { (view) throws(HoldfastError) in
+                guard let row = try view.regionRow("eu") else { throw .unknownRegion("eu") }
+                var lines = view.retainedChanges().removals.map { "\($0.intent.positions.upperBound &- offset)" }
+                for position in [1, 2, 3, 5, 6, 8] as [UInt64] {
+                    lines.append("\(try view.fate(at: position + offset, of: "eu", row).fate)")
+                }
+                return lines
+            }
+            return stored
+                + (entries + letters.map(\.entry)).map { "\($0.position &- offset) \($0.write) \($0.enqueuedAt)" }
+        }
+        let before = try await records()
+        try cluster.restore(try cluster.copy(try cluster.backUp()))
+        #expect(try await records() == before)
+        #expect(try await controller.drain("eu").entries.map(\.write.sequence) == [4, 7, 9, 11, 12, 3])
+        #expect(try await cluster.end())
+    }
+
+    @Test("the epoch does not go back unnoticed", arguments: [true, false]) func epoch(isGiven: Bool) async throws {
+        let cluster = try await RollbackCluster()
+        let controller = cluster.controller
+        let backup = try cluster.backUp()
+        try await controller.demoteAndPromote("us", to: "eu")
+        try cluster.restore(try cluster.copy(backup, epochSeen: isGiven ? 2 : nil))
+        #expect(cluster.logged.count("The rollback has taken the epoch back") == (isGiven ? 0 : 2))
+        // This is the repair that the message advises.
+        if !isGiven { try cluster.restore(try cluster.copy(try cluster.backUp(), epochSeen: 2)) }
+        #expect(try await controller.machine().epoch == 3)
+        #expect(try await controller.statistics().allSatisfy(\.needsResync))
+        try await controller.clearResync("eu")
+        #expect(try await controller.machine().actingPrimary == "eu")
+        #expect(try await cluster.end())
+    }
+
+    @Test("a backup starts a new cluster on any log, and no identity is used twice") func newCluster() async throws {
+        let first = try await RollbackCluster()
+        try await first.controller.append(key: "k", value: "first", to: "eu")
+        let backup = try first.backUp()
+        // Sequence numbers follow the clocks, which can be wrong, so each history needs an origin of its own.
+        var origins: Set<RegionID> = []
+        for value in ["second", "third"] {
+            let cluster = try await RollbackCluster(from: try first.copy(backup))
+            try await cluster.controller.append(key: "k", value: value, to: "eu")
+            #expect(try await cluster.entries.map(\.write.valueText) == ["first", value])
+            origins.formUnion(try await cluster.entries.map(\.write.origin))
+            #expect(try await cluster.end())
+        }
+        #expect(origins.count == 3)
+        #expect(try await first.end())
+    }
+
+    @Test("a member that has missed the rollback installs a snapshot from just after it") func missed() async throws {
+        let cluster = try await RollbackCluster()
+        let backup = try cluster.backUp()
+        try await cluster.append(1...5)
+        try cluster.betweenEntries {
+            try cluster.plugs[0].restore(from: try cluster.copy(backup))
+            try cluster.plugs[1].restore(from: try cluster.backUp())
+        }
+        #expect(try await cluster.entries.isEmpty)
+        #expect(try await cluster.end())
+    }
+
+    @Test("a write-ahead log must be reset after a rollback") func writeAheadLog() async throws {
+        let cluster = try await RollbackCluster()
+        _ = try await cluster.controller.execute(.wal(.start(nonce: 1)))
+        try cluster.restore(try cluster.copy(try cluster.backUp()))
+        let wal = try await cluster.controller.target.read { (view) throws(HoldfastError) in try view.wal() }
+        #expect(wal?.isStale == true)
+        #expect(try await cluster.end())
+    }
+
+    @Test("a refused copy leaves no file") func refused() async throws {
+        let cluster = try await RollbackCluster()
+        let backup = try cluster.backUp()
+        var bytes = try Data(contentsOf: URL(fileURLWithPath: backup))
+        bytes[bytes.count / 2] ^= 1
+        try bytes.write(to: URL(fileURLWithPath: backup))
+        let names = try FileSystem.names(in: cluster.directory.path).sorted()
+        let damaged = #expect(throws: HoldfastError.self) { try cluster.copy(backup) }
+        #expect(damaged?.code == .damaged)
+        let existing = #expect(throws: HoldfastError.self) { try RaftPlug.copyForRollback(backup, to: backup) }
+        #expect(existing?.code == .alreadyExists)
+        #expect(try FileSystem.names(in: cluster.directory.path).sorted() == names)
+        #expect(try await cluster.end())
+    }
+}
