@@ -86,6 +86,12 @@ import Testing
         try await simulate(on: "log --fault engineOutage")
     }
 
+    @Test(
+        "a restore loses no later write, and hides no loss",
+        arguments: ["plugWithIsLeading --fault rollback", "plug --fault newCluster", "log --fault logGoesBack"]
+    )
+    func restore(situation: String) async throws { try await simulate(on: situation, rounds: 2) }
+
     @Test("lost and repeated messages change no write", arguments: ["queues", "database"])
     func unreliableNetwork(workload: String) async throws {
         try await simulate("--setup local --workload \(workload) --overlap 1 --rounds 4 --fault unreliableNetwork")

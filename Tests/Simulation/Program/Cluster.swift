@@ -10,7 +10,11 @@ final class Cluster: @unchecked Sendable {
     }
 
     let members: [Member]
-    let engine: Engine
+    private(set) var engine: Engine
+    /// How often the engine and its log have been replaced.
+    private(set) var logNumber = 0
+    /// For each rollback, the time from the start of its backup until the engine restored that.
+    var rollbacks: [ClosedRange<Int64>] = []
     let configuration: FailoverConfiguration
     /// The regions to which the leader delivers.
     var regions: [any Region] = []
@@ -78,6 +82,16 @@ final class Cluster: @unchecked Sendable {
         if case .raft(let raft) = engine { raft.wipe(member.number) }
     }
 
+    /// Wipes all members, and gives them another engine for their next start.
+    func replaceEngine(with new: Engine) throws {
+        for member in members { try wipe(member) }
+        engine = new
+        logNumber += 1
+    }
+
+    /// Whether a rollback may have undone a call that ran during `period`.
+    func mayHaveUndone(_ period: ClosedRange<Int64>) -> Bool { rollbacks.contains { $0.overlaps(period) } }
+
     // MARK: The members' program
 
     func start(_ member: Member) {
@@ -87,9 +101,10 @@ final class Cluster: @unchecked Sendable {
             // A kill copies every file, so a large reserve would only make it slow.
             options.acknowledgeReserveBytes = 1 << 20
             if case .none = engine { return try await runLocalController(member, process, options) }
+            let identity = if case .log(let service) = engine { service.identity } else { Array("plugs".utf8) }
             let machine = try await FailoverStateMachine.open(
                 at: process.directory + "/state",
-                cluster: Array("memory".utf8),
+                cluster: identity,
                 options: options
             )
             do { try await runReplica(machine, member, process) } catch {

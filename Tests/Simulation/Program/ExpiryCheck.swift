@@ -4,6 +4,7 @@ import Holdfast
 final class ExpiryCheck: @unchecked Sendable {
     private struct Append {
         let began = now
+        var ended = Int64.max
         /// The true time at which the write may expire.
         var deadline = now + ExpiryCheck.ageMilliseconds
     }
@@ -45,6 +46,7 @@ final class ExpiryCheck: @unchecked Sendable {
             appends[index].deadline = min(appends[index].deadline, now + Self.ageMilliseconds - cluster.excuses.lagMax)
             return try await controller.append([write], to: [Self.region])
         }
+        appends[index].ended = now
     }
 
     private func checkOldest() async {
@@ -54,6 +56,7 @@ final class ExpiryCheck: @unchecked Sendable {
         report.count(.expiredWrites)
         for sequence in oldest..<first {
             let append = appends[Int(sequence) - 1]
+            guard !cluster.mayHaveUndone(append.began...append.ended) else { continue }
             let early = append.deadline - now
             guard early > cluster.excuses.earlinessMax(ofWriteAt: append.began) else { continue }
             report.fail("Early expiry: write \(sequence), by \(early / 1000) s.")

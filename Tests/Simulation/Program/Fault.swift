@@ -15,11 +15,29 @@ enum Fault: String, CaseIterable, ExpressibleByArgument {
     case switchover
     /// The primary is cut off, and an operator replaces it at once, while it still has its lease.
     case manualFailover
+    /// An operator rolls the plugs back to a backup, while the regions keep writing.
+    case rollback
+    /// All plugs are lost with their log, and an operator starts a new cluster from a backup.
+    case newCluster
+    /// The log service is restored from an older state, and an operator recovers the cluster by the runbook.
+    case logGoesBack
 
-    var appliesToLocalController: Bool {
-        ![.wipe, .restartAll, .cutFromEngine, .withheldEntries, .engineOutage, .election, .allDisksSlow].contains(self)
-            && !breaksLeases
+    func applies(to setup: Setup) -> Bool {
+        switch self {
+        case .rollback, .newCluster: setup != .local && setup != .log
+        case .logGoesBack: setup == .log
+        case .wipe, .restartAll, .cutFromEngine, .withheldEntries, .engineOutage, .election, .allDisksSlow,
+            .leapingClock, .racingClock:
+            setup != .local
+        default: true
+        }
     }
 
+    /// Whether acknowledged writes are undone on purpose.
+    var undoesWrites: Bool { self == .rollback || self == .newCluster }
+    /// Whether the engine and all members are replaced, which leaves nothing for another fault to act on.
+    var replacesCluster: Bool { self == .newCluster || self == .logGoesBack }
+    /// Whether the fault ends in a restore, after which a database would have to be copied from another region.
+    var restores: Bool { undoesWrites || replacesCluster }
     var breaksLeases: Bool { self == .leapingClock || self == .racingClock }
 }

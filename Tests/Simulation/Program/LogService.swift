@@ -7,12 +7,16 @@ final class LogService: @unchecked Sendable {
     fileprivate static let leaseMilliseconds: Int64 = 5000
 
     let endpoint = Endpoint(Host("log"))
-    let log = MemoryLog(seed: .random(in: 0...(.max)))
+    let identity = (0..<8).map { _ in UInt8.random(in: 0...255) }
+    let log: MemoryLog
     /// The requests that arrive before this time wait for the service's own election.
     private var electionEnd: Int64 = 0
     private var lease: (leadership: Leadership, end: Int64)?
 
-    init() { log.faults.redelivered = 0.05 }
+    init() {
+        log = MemoryLog(cluster: identity, seed: .random(in: 0...(.max)))
+        log.faults.redelivered = 0.05
+    }
 
     func connect(from client: Endpoint) -> any ReplicatedLog { Connection(self, client) }
 
@@ -27,6 +31,19 @@ final class LogService: @unchecked Sendable {
         guard leader == holder else { return false }
         lease = leadership.map { ($0, now + Self.leaseMilliseconds) }
         return true
+    }
+}
+
+extension LogService: NewLog {
+    var name: String { endpoint.host.name }
+
+    func existingIdentity() -> [UInt8]? { nil }
+    func drawIdentity() -> [UInt8] { identity }
+
+    func create(_ identity: [UInt8], trimmedThrough index: UInt64, first: CommandEnvelope) async throws(HoldfastError) {
+        log.skipIndices(index)
+        try await log.trim(through: index)
+        _ = try await log.propose(first.encoded(), as: first.id)
     }
 }
 

@@ -26,6 +26,8 @@ final class Member: @unchecked Sendable {
     private(set) var process: Process?
     /// When the member was killed; nil while it runs.
     private(set) var killedAt: Int64?
+    /// Whether the member must stop, because its log has lost commands.
+    var mustStop = false
     private var generation = 0
 
     init(_ number: Int) throws {
@@ -58,6 +60,10 @@ final class Member: @unchecked Sendable {
                 } catch let error as HoldfastError where error.code == .full && process.controller == nil {
                     // A supervisor starts a program again that has no space to open its store.
                     await pause(1000)
+                } catch let error as HoldfastError where mustStop && [.logWentBack, .logConflict].contains(error.code) {
+                    process.controller = nil
+                    mustStop = false
+                    return
                 } catch {
                     if !process.endpoint.isDead { report.fail("\(host.name) has stopped by itself: \(error)") }
                 }

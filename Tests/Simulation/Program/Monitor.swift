@@ -7,7 +7,7 @@ final class Monitor: @unchecked Sendable {
 
     private let cluster: Cluster
     /// The newest state of the deployment that any member has shown.
-    private var newest: (machine: FailoverMachine, index: UInt64)?
+    private var newest: (machine: FailoverMachine, log: Int, index: UInt64)?
     /// The processes whose first view of the other members has been checked.
     private var asked: [Int: Member.Process] = [:]
     private var aloneSince: [Int: Int64] = [:]
@@ -67,8 +67,8 @@ final class Monitor: @unchecked Sendable {
     }
 
     private func note(_ machine: FailoverMachine, at index: UInt64) {
-        guard index >= newest?.index ?? 0 else { return }
-        defer { newest = (machine, index) }
+        guard cluster.logNumber != newest?.log || index >= newest?.index ?? 0 else { return }
+        defer { newest = (machine, cluster.logNumber, index) }
         guard let before = newest?.machine else { return }
         if machine.epoch != before.epoch { report.note("\(machine.actingPrimary) is the primary.") }
         if let closing = before.leases.closing, machine.leases.closing?.number != closing.number {

@@ -18,6 +18,7 @@ final class Nemesis: @unchecked Sendable {
     /// The queue that gets a large append whenever a disk becomes full.
     static let bulkRegion: RegionID = "bulk"
 
+    let restorer: Restorer
     private let cluster: Cluster
     private let victim: Plan.Victim?
     /// The members whose disk was wiped, and whose clock is wrong, in this round.
@@ -29,6 +30,7 @@ final class Nemesis: @unchecked Sendable {
     init(_ cluster: Cluster, victim: Plan.Victim?) {
         self.cluster = cluster
         self.victim = victim
+        restorer = Restorer(cluster)
     }
 
     func beginRound() {
@@ -56,6 +58,7 @@ final class Nemesis: @unchecked Sendable {
         case .failingReceiver, .stalledReceiver: harmReceiver(of: region, fault)
         case .switchover: switchOver(to: choose(cluster.regions).id)
         case .manualFailover: failOver(member, region)
+        case .rollback, .newCluster, .logGoesBack: restorer.begin(fault)
         default: harmNetwork(member, region, fault)
         }
     }

@@ -34,16 +34,16 @@ struct Plan: CustomStringConvertible {
     let logEntries: UInt64 = choose([64, 256, 1024])
 
     init(_ given: Simulation) {
-        let setups = (Setup.allCases + [.log, .log, .plug]).filter {
-            $0 != .local || given.faults.allSatisfy(\.appliesToLocalController)
-        }
+        let setups = (Setup.allCases + [.log, .log, .plug]).filter(given.allows)
         let setup = given.setup ?? choose(setups)
         self.setup = setup
         members = setup == .local ? 1 : given.members ?? choose([3, 3, 3, 3, 3, 5])
-        workload = given.workload ?? (Int.random(in: 0..<6) == 0 ? .database : .queues)
+        let usesDatabase = Int.random(in: 0..<6) == 0 && !given.faults.contains(where: \.restores)
+        let workload = given.workload ?? (usesDatabase ? .database : .queues)
+        self.workload = workload
         hasLimits = workload == .queues && given.limits ?? .random()
         // Each seed enables only a few faults, so that rare pairs of them meet (swarm testing).
-        let possible = Fault.allCases.filter { setup != .local || $0.appliesToLocalController }
+        let possible = Fault.allCases.filter { $0.applies(to: setup) && (workload == .queues || !$0.restores) }
         faults = given.faults.isEmpty ? Array(possible.shuffled().prefix(.random(in: 2...8))) : given.faults
         victim = given.victim
         overlap = given.overlap

@@ -1,10 +1,16 @@
 import Holdfast
 import HoldfastTesting
 
+/// A client of a queue that has no receiver.
+protocol Consumer: Sendable {
+    func start()
+    func stop() async
+}
+
 /// A client that appends to a queue without a receiver, reads it, and acknowledges part of it.
 ///
 /// A `ConservationOracle` follows it, and compares each member's store with the result.
-final class PullConsumer: @unchecked Sendable {
+final class PullConsumer: Consumer, @unchecked Sendable {
     static let region: RegionID = "pulled"
     private static let batchEntries = 4
 

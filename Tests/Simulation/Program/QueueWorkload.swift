@@ -7,9 +7,8 @@ final class QueueWorkload: Workload, @unchecked Sendable {
     private let cluster: Cluster
     private let plan: Plan
     private let services: [Service]
-    private let consumer: PullConsumer
+    private let consumer: any Consumer
     private let expiry: ExpiryCheck?
-    private var newestEpoch: UInt64 = 0
     private var isWriting = true
     private var writers: [Task<Void, Never>] = []
 
@@ -18,8 +17,8 @@ final class QueueWorkload: Workload, @unchecked Sendable {
     init(_ ids: [RegionID], _ cluster: Cluster, _ plan: Plan) {
         self.cluster = cluster
         self.plan = plan
-        services = ids.map { Service($0, Client("\($0)", of: cluster)) }
-        consumer = PullConsumer(cluster)
+        services = ids.map { Service($0, cluster) }
+        consumer = plan.faults.contains(where: \.undoesWrites) ? SlowConsumer(cluster) : PullConsumer(cluster)
         expiry = plan.hasLimits ? ExpiryCheck(cluster) : nil
     }
 
@@ -61,10 +60,12 @@ final class QueueWorkload: Workload, @unchecked Sendable {
     /// Stands for a transaction in the region's database, which no later primary may overtake.
     private func commit(in service: Service, epoch: UInt64) async {
         for _ in 0..<2 {
-            if epoch < newestEpoch, !cluster.excuses.allowsTwoWriters {
+            // A restore raises the epoch without replacing the primary, so only the other regions' epochs count.
+            let newestEpoch = services.filter { $0 !== service }.map(\.newestEpoch).max() ?? 0
+            if epoch <= newestEpoch, !cluster.excuses.allowsTwoWriters {
                 report.fail("Two writers: \(service.id) writes in epoch \(epoch), after a write in \(newestEpoch).")
             }
-            newestEpoch = max(newestEpoch, epoch)
+            service.newestEpoch = max(service.newestEpoch, epoch)
             await pause(0...100)
         }
     }
@@ -73,10 +74,12 @@ final class QueueWorkload: Workload, @unchecked Sendable {
     private func append(from service: Service, epoch: UInt64) async {
         let write = service.nextWrite()
         let others = services.filter { $0 !== service }
+        for other in others { other.inbox.willAppend(write) }
         while true {
             do {
+                let start = now
                 _ = try await service.client.call { try await $0.append([write], to: others.map(\.id), ifEpoch: epoch) }
-                for other in others { other.expect(write) }
+                for other in others { other.inbox.didAppend(write, since: start) }
                 lastWriteAt = now
                 return
             } catch {
@@ -95,62 +98,35 @@ final class QueueWorkload: Workload, @unchecked Sendable {
         await expiry?.stop()
     }
 
-    func checkEnd(stores paths: [String]) throws { for path in paths { try consumer.check(storeAt: path) } }
+    func checkEnd(stores paths: [String]) throws {
+        for path in paths { try (consumer as? PullConsumer)?.check(storeAt: path) }
+    }
 }
 
 /// One region's service.
-///
-/// Its receiver deduplicates, because delivery is at least once.
 private final class Service: Region, @unchecked Sendable {
     let id: RegionID
     let client: Client
+    let inbox: Inbox
     var receiverFault: ReceiverFault?
     var isAppending = false
+    /// The highest epoch in which this region has written.
+    var newestEpoch: UInt64 = 0
     private var sequence: UInt64 = 0
-    /// When each write that has not arrived yet was acknowledged.
-    private var awaited: [WriteIdentity: Int64] = [:]
-    private var positions: [WriteIdentity: UInt64] = [:]
-    private var lastPosition: UInt64?
-    private var lastSequences: [RegionID: UInt64] = [:]
 
-    init(_ id: RegionID, _ client: Client) {
+    init(_ id: RegionID, _ cluster: Cluster) {
         self.id = id
-        self.client = client
+        client = Client("\(id)", of: cluster)
+        inbox = Inbox(id, cluster)
     }
 
-    var waitingSince: Int64? { awaited.values.min() }
-
-    private static func write(from origin: RegionID, _ sequence: UInt64) -> OutstandingWrite {
-        OutstandingWrite(origin: origin, incarnation: 1, sequence: sequence, key: "\(origin)", value: "\(sequence)")
-    }
+    var waitingSince: Int64? { inbox.waitingSince }
 
     func nextWrite() -> OutstandingWrite {
         sequence += 1
-        return Self.write(from: id, sequence)
+        return OutstandingWrite(origin: id, incarnation: 1, sequence: sequence, key: "\(id)", value: "\(sequence)")
     }
 
-    func expect(_ write: OutstandingWrite) { if positions[write.identity] == nil { awaited[write.identity] = now } }
-
-    func receive(_ batch: ReplayBatch) {
-        for entry in batch.entries {
-            let (write, name) = (entry.write, "write \(entry.write.sequence) of \(entry.write.origin)")
-            if let position = positions[write.identity] {
-                if position != entry.position { report.fail("Queued twice: \(id) has received \(name) again.") }
-                report.count(.repeatedBatch)
-                continue
-            }
-            let expected = Self.write(from: write.origin, write.sequence)
-            if write.key != expected.key || write.value != expected.value { report.fail("Changed: \(name).") }
-            if entry.position != lastPosition.map({ $0 + 1 }) ?? entry.position {
-                report.fail("Lost: \(id) has received position \(entry.position) after \(lastPosition ?? 0).")
-            }
-            if write.sequence < lastSequences[write.origin, default: 0] { report.fail("Out of order: \(name).") }
-            positions[write.identity] = entry.position
-            lastPosition = entry.position
-            lastSequences[write.origin] = write.sequence
-            awaited[write.identity] = nil
-        }
-    }
-
+    func receive(_ batch: ReplayBatch) { inbox.receive(batch.entries) }
     func receive(logMessage: [UInt8]) -> [UInt8] { report.fail("\(id) has received a write-ahead log.") }
 }

@@ -38,6 +38,8 @@ final class RaftEngine: @unchecked Sendable {
     private var nodes: [Node] = []
     /// The index of each member's snapshot, which survives a restart.
     private var snapshots: [Int: UInt64] = [:]
+    /// The snapshot that an operator has last restored, which stands for the entries through its index.
+    private var restored: (index: UInt64, path: String)?
     private var leader: Node?
     private var electionEnd: Int64 = 0
 
@@ -154,15 +156,28 @@ final class RaftEngine: @unchecked Sendable {
         report.count(.trimmedLog)
     }
 
+    /// The plug of the engine's leader; nil during an election.
+    var leadingPlug: RaftPlug? { leader?.plug }
+
+    /// Replaces the log with an operator's snapshot, at a new index, as `Raft.Restore` of hashicorp/raft does.
+    func restore(from path: String) {
+        trimmed = last + 1
+        entries = []
+        if let restored { unlink(restored.path) }
+        restored = (trimmed, path)
+        append([])
+    }
+
     private func installSnapshot(on node: Node) {
         let sources = nodes.filter { !$0.endpoint.isDead && $0.endpoint.host.isConnected(to: node.endpoint.host) }
-        guard let source = sources.first(where: { snapshots[$0.number, default: 0] >= trimmed }),
-            let index = snapshots[source.number]
-        else { return }
-        let path = node.snapshotPath(index)
-        guard (try? FileManager.default.copyItem(atPath: source.snapshotPath(index), toPath: path)) != nil else {
+        let offers = sources.map { source in snapshots[source.number].map { ($0, source.snapshotPath($0)) } }
+        guard let (index, source) = (offers + [restored]).compactMap(\.self).first(where: { $0.0 >= trimmed }) else {
             return
         }
+        let path = node.snapshotPath(index)
+        // A kill during an earlier attempt can have left the file.
+        unlink(path)
+        guard (try? FileManager.default.copyItem(atPath: source, toPath: path)) != nil else { return }
         keepSnapshot(index, of: node) { () throws(HoldfastError) in
             try node.plug.restore(from: path)
             node.delivered = index

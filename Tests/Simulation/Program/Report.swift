@@ -9,6 +9,7 @@ enum RarePath: String, CaseIterable {
     case abortedClosing, automaticFailover, completedSwitchover, readmission
     case changeOfLeader, memberGaveWay, waitForSpace, installedSnapshot, trimmedLog
     case repeatedBatch, repeatedAppend, fullQueue, expiredWrites
+    case namedPrimary, lateAcknowledgement
 }
 
 let report = Report()

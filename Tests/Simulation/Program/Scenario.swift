@@ -51,8 +51,9 @@ final class Scenario: @unchecked Sendable {
     }
 
     private func playRound() async throws {
-        let (count, epoch) = (plan.overlap ?? choose([1, 1, 2, 3, 4]), monitor.epoch)
-        let faults = (0..<count).map { _ in choose(plan.faults) }
+        let chosen = (0..<(plan.overlap ?? choose([1, 1, 2, 3, 4]))).map { _ in choose(plan.faults) }
+        let faults = chosen[0].replacesCluster ? [chosen[0]] : chosen.filter { !$0.replacesCluster }
+        let (count, epoch) = (faults.count, monitor.epoch)
         var injections: [Injection] = []
         nemesis.beginRound()
         for fault in faults {
@@ -154,6 +155,7 @@ final class Scenario: @unchecked Sendable {
         await workload.stop()
         await pause(2 * Self.promptMilliseconds)
         if let missing = missingDelivery(except: nil) { report.fail("Lost: \(missing).") }
+        nemesis.restorer.checkEnd()
         try await compareReplicas()
         timeout.cancel()
         var stores: [String] = []

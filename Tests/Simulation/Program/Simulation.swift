@@ -26,10 +26,17 @@ import Foundation
         guard overlap ?? 1 > 0, rounds ?? 0 >= 0 else {
             throw ValidationError("--overlap must be positive, and --rounds must not be negative.")
         }
-        guard setup != .local || faults.allSatisfy(\.appliesToLocalController) else {
-            throw ValidationError("One of these faults needs replicas. Choose another --setup.")
+        guard (setup.map { [$0] } ?? Setup.allCases).contains(where: allows) else {
+            throw ValidationError(
+                "These faults do not all apply to one setup. Choose another --setup, or fewer faults."
+            )
+        }
+        guard workload != .database || !faults.contains(where: \.restores) else {
+            throw ValidationError("A fault that ends in a restore needs --workload queues.")
         }
     }
+
+    func allows(_ setup: Setup) -> Bool { faults.allSatisfy { $0.applies(to: setup) } }
 
     func run() throws {
         try report.begin(isVerbose: verbose)

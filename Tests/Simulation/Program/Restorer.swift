@@ -1,0 +1,175 @@
+import Foundation
+import Holdfast
+import HoldfastTesting
+import RaftApply
+
+/// An operator who restores the cluster from an earlier state, and follows the manual until it is back to normal.
+final class Restorer: @unchecked Sendable {
+    private struct Backup {
+        let path: String
+        /// The backup has every write that was acknowledged before this time.
+        let began: Int64
+        /// The backup has this epoch or a later one.
+        let epoch: UInt64
+    }
+
+    private let cluster: Cluster
+    private let client: Client
+    private var backup: Backup?
+    private var procedure: Task<Void, Never>?
+    private var files = 0
+    /// The regions that a restore should have marked, but did not.
+    private var unmarked: [RegionID] = []
+
+    init(_ cluster: Cluster) {
+        self.cluster = cluster
+        client = Client("restorer", of: cluster)
+    }
+
+    /// Starts the fault and its repair, after any earlier one has ended.
+    func begin(_ fault: Fault) -> Injection {
+        let task = Task { [previous = procedure] in
+            await previous?.value
+            do {
+                switch cluster.engine {
+                case .raft(let raft): try await rollBack(raft, inNewCluster: fault == .newCluster)
+                case .log(let service): try await takeBack(service)
+                case .none: preconditionFailure("\(fault) needs replicas")
+                }
+            } catch {
+                report.fail("The restore has failed: \(error)")
+            }
+        }
+        procedure = task
+        let heal: @Sendable () async -> Void = {
+            let timeout = Task { if await pause(240_000) { report.fail("No service: the restore does not end.") } }
+            await task.value
+            timeout.cancel()
+        }
+        return Injection(heal: heal, stopsService: true, mayChangePrimary: true)
+    }
+
+    /// Reports a missing mark only at the end, so that it cannot hide a lost write.
+    func checkEnd() {
+        if let region = unmarked.first { report.fail("Hidden loss: a restore has not marked \(region).") }
+    }
+
+    // MARK: Plugs
+
+    private func rollBack(_ old: RaftEngine, inNewCluster: Bool) async throws {
+        let backup = if let backup, Bool.random() { backup } else { await takeBackup(of: old) }
+        await pause(1000...20_000)
+        var raft = old
+        let (copy, last) = try await copyForRollback(backup)
+        if inNewCluster {
+            let plan = cluster.plan
+            raft = RaftEngine(voters: plan.members, plan.setup, snapshotEveryEntries: plan.logEntries)
+            try cluster.replaceEngine(with: .raft(raft))
+            for member in cluster.members { cluster.start(member) }
+            await pause(0...10_000)
+        }
+        report.note("The plugs are rolled back by \((now - backup.began) / 1000) s.")
+        cluster.rollbacks.append(backup.began...now)
+        raft.restore(from: copy)
+        await clearMarks(primary: last.actingPrimary)
+    }
+
+    private func takeBackup(of raft: RaftEngine) async -> Backup {
+        if let backup { unlink(backup.path) }
+        while true {
+            let (path, began) = (newPath(), now)
+            if let plug = raft.leadingPlug, let epoch = try? await ReplicatedController(plug).machine().epoch,
+                (try? plug.snapshot(to: path)) != nil
+            {
+                let new = Backup(path: path, began: began, epoch: epoch)
+                backup = new
+                return new
+            }
+            await pause(1000)
+        }
+    }
+
+    /// Makes the copy at a moment when the primary is not changing, and returns it with the state that it replaces.
+    private func copyForRollback(_ backup: Backup) async throws -> (path: String, last: FailoverMachine) {
+        while true {
+            let (path, epoch) = (newPath(), await newestState().epoch)
+            if epoch == backup.epoch, Bool.random() {
+                try RaftPlug.copyForRollback(backup.path, to: path)
+            } else {
+                try RaftPlug.copyForRollback(backup.path, to: path, epochSeen: epoch)
+            }
+            let (copiedAt, last) = (now, await newestState())
+            if last.epoch == epoch, last.leases.closing == nil, now - copiedAt < 1000 { return (path, last) }
+            unlink(path)
+            await pause(1000)
+        }
+    }
+
+    // MARK: A log service
+
+    /// Makes the log lose commands, expects all members to stop, and starts a new log from the most advanced one.
+    private func takeBack(_ service: LogService) async throws {
+        // A member that was down has applied none of the lost commands, so only the others can tell it.
+        let absent = Bool.random() ? choose(cluster.members) : nil
+        try absent?.kill()
+        let witnesses = cluster.members.compactMap { member in
+            member.controller?.replica.map { (member: member, state: $0.stateMachine) }
+        }
+        var index = try await service.log.barrier()
+        repeat {
+            await pause(100...10_000)
+            // The simulated log cannot bring back the entries that it has trimmed.
+            index = max(index, service.log.trimmedThrough, try await service.log.newestSnapshot()?.index ?? 0)
+        } while witnesses.contains { $0.state.applied.index <= index }
+
+        report.note("The log goes back to index \(index).")
+        for member in cluster.members { member.mustStop = true }
+        service.log.isReachable = false
+        service.log.goBack(to: index)
+        await pause(100...10_000)
+        service.log.isReachable = true
+        await expectStop(of: witnesses.map(\.member))
+        if let absent { cluster.start(absent) }
+        await expectStop(of: cluster.members)
+
+        guard let best = witnesses.max(by: { $0.state.applied.index < $1.state.applied.index }),
+            let last = best.state.machine
+        else { report.fail("No member has a state to restore.") }
+        let (new, path) = (LogService(), newPath())
+        _ = try await ClusterRestore(of: best.state.path, to: path, epochSeen: last.epoch, new).run()
+        try cluster.replaceEngine(with: .log(new))
+        try FileManager.default.moveItem(atPath: path, toPath: best.member.directory + "/state")
+        for member in cluster.members { cluster.start(member) }
+        await clearMarks(primary: last.actingPrimary)
+    }
+
+    private func expectStop(of members: [Member]) async {
+        let deadline = now + 30_000
+        while let member = members.first(where: \.mustStop), await pause(500) {
+            if now > deadline { report.fail("Hidden loss: \(member.host.name) follows a log that has gone back.") }
+        }
+    }
+
+    // MARK: After a restore
+
+    /// Clears the mark of the last primary first, which names it if necessary, and then those of the other regions.
+    private func clearMarks(primary: RegionID) async {
+        let state = await newestState()
+        let regions = await client.retrying { controller in
+            _ = try await controller.target.newest()
+            return try await controller.target.health().regions
+        }
+        unmarked += regions.filter { !$0.needsResync && $0.region != primary }.map(\.region)
+        if state.leases.awaitsPrimary { report.count(.namedPrimary) }
+        for region in [primary] + cluster.configuration.regions {
+            _ = await client.retrying { try await $0.deployment.clearResync(region) }
+        }
+    }
+
+    private func newestState() async -> FailoverMachine { await client.retrying { try await $0.target.newest() } }
+
+    private func newPath() -> String {
+        files += 1
+        return "\(report.directory)/backup-\(files)"
+    }
+}
