@@ -17,20 +17,6 @@ final class PluggedEngine: ConsensusEngine {
         var propose: @Sendable ([UInt8]) async throws -> Void
     }
 
-    /// A log entry that coordinates the members instead of changing the state machine.
-    ///
-    /// Later versions may add other kinds, which this version ignores.
-    private enum Note: Codable {
-        /// A no-op whose index serves as the barrier for a linearizable read; the random number makes it unique.
-        case read(UInt64)
-        /// `leads` says whether the member does the leader's work because the engine names it, which counts as a claim.
-        /// Earlier versions omit it.
-        case report(MemberReport, leads: Bool?)
-        case forget(String)
-        /// The process with this ID claims the leadership, or renews its claim; see ``LeaderClaims``.
-        case lead(UInt64, after: UInt64?, term: UInt64?)
-    }
-
     private struct State: Sendable {
         var connection: Connection?
         var isClosed = false
@@ -123,13 +109,8 @@ final class PluggedEngine: ConsensusEngine {
 
     private static func read() -> Note { .read(UInt64.random(in: 0...(.max))) }
 
-    private static func encode(_ note: Note) -> [UInt8] {
-        guard let bytes = try? JSONEncoder().encode(note) else { preconditionFailure("a note cannot be encoded") }
-        return [0] + bytes
-    }
-
     @discardableResult
-    private func send(_ note: Note) async throws(HoldfastError) -> UInt64 { try await send(Self.encode(note)) }
+    private func send(_ note: Note) async throws(HoldfastError) -> UInt64 { try await send(note.encoded()) }
 
     /// Proposes an entry, and returns its index once the engine has delivered it.
     private func send(_ entry: [UInt8]) async throws(HoldfastError) -> UInt64 {
@@ -171,7 +152,7 @@ final class PluggedEngine: ConsensusEngine {
                 state.commitForcedAt = now
                 return true
             }
-            if isDue { try? await connection.propose(Self.encode(Self.read())) }
+            if isDue { try? await connection.propose(Self.read().encoded()) }
             pause *= 2
         }
     }
