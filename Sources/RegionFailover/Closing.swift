@@ -28,11 +28,11 @@ public struct Closing: Sendable, Hashable {
     /// The progress of a switchover.
     public enum Stage: UInt8, Sendable, Hashable {
         /// The old primary may still hold a valid lease.
-        case waiting
+        case waiting = 0
         /// The leases have expired, and the old primary is asked to confirm that all its writes are in the queues.
-        case asking
+        case asking = 1
         /// The old primary has confirmed that all its writes are in the queues.
-        case confirmed
+        case confirmed = 2
     }
 
     /// The unique number of this change.

@@ -13,7 +13,13 @@ package struct DepartureLog: Sendable, Hashable {
     package enum Reason: UInt8, Sendable {
         /// Several ranges were merged to save space, so the range can also cover writes that were delivered.
         case uncertain = 0
-        case dropped, expired, discarded, deleted, drained, moved, retried
+        case dropped = 1
+        case expired = 2
+        case discarded = 3
+        case deleted = 4
+        case drained = 5
+        case moved = 6
+        case retried = 7
 
         /// The maximum number of ranges (runs) that the log keeps after one with this reason has been added.
         ///

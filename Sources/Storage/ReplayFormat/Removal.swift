@@ -8,9 +8,9 @@ package import RegionFailover
 package struct Removal: Sendable, Hashable {
     package enum Action: UInt8, Sendable, CaseIterable {
         case drop = 1
-        case park
+        case park = 2
         /// The entries were moved to another queue.
-        case move
+        case move = 3
 
         package var name: String { String(describing: self) }
     }

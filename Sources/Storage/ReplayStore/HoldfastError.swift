@@ -9,6 +9,7 @@ public import ReplayFormat
 public struct HoldfastError: Error, Sendable, Hashable {
     /// The kind of an error, which determines how a caller can recover from it.
     public struct Code: Sendable, Hashable, CustomStringConvertible {
+        /// Replicas store and hash the name of a refusal's code, so a case must keep its raw value if it is renamed.
         private enum Wrapped: String {
             case unknownRegion, noSecondaryAvailable, illegalTransition, replayPending, needsResync, staleEpoch
             case invalidConfiguration, full, tooLarge, identityBelowFloor, identityConflict, positionOutOfRange

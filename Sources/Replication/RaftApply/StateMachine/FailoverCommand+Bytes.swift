@@ -13,10 +13,39 @@ extension FailoverCommand {
 
     private enum Kind: UInt8 {
         case configure = 16
-        case heartbeat, observe, demoteAndPromote, switchover, readmit, pause, resume, clearResync, append, acknowledge
-        case drain, setLimits, setTotalLimits, setReplaySettings, park, retryDead, dropDead, raiseVersion, setAttempts
-        case replacePrimary, take, dropExcess, configureWithLease, setLease, closing, wal, appendFromOutbox
-        case withContext, remove, appendMoved, appendRequeued, removeSelected, markResync
+        case heartbeat = 17
+        case observe = 18
+        case demoteAndPromote = 19
+        case switchover = 20
+        case readmit = 21
+        case pause = 22
+        case resume = 23
+        case clearResync = 24
+        case append = 25
+        case acknowledge = 26
+        case drain = 27
+        case setLimits = 28
+        case setTotalLimits = 29
+        case setReplaySettings = 30
+        case park = 31
+        case retryDead = 32
+        case dropDead = 33
+        case raiseVersion = 34
+        case setAttempts = 35
+        case replacePrimary = 36
+        case take = 37
+        case dropExcess = 38
+        case configureWithLease = 39
+        case setLease = 40
+        case closing = 41
+        case wal = 42
+        case appendFromOutbox = 43
+        case withContext = 44
+        case remove = 45
+        case appendMoved = 46
+        case appendRequeued = 47
+        case removeSelected = 48
+        case markResync = 49
     }
 
     /// Whether commands of this kind queue writes.
