@@ -93,6 +93,19 @@ public struct MemberReport: Sendable, Hashable, Codable {
     /// The member's clock, disk and progress; nil if its program does not report them.
     package var health: MemberHealth?
 
+    /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
+    private enum CodingKeys: String, CodingKey {
+        case member = "member"
+        case syncedIndex = "syncedIndex"
+        case digestIndex = "digestIndex"
+        case digest = "digest"
+        case at = "at"
+        case missingSnapshot = "missingSnapshot"
+        case version = "version"
+        case space = "space"
+        case health = "health"
+    }
+
     /// Creates a report.
     public init(
         member: String,

@@ -19,6 +19,19 @@ public struct SnapshotManifest: Sendable, Hashable, Codable {
     /// The location under which a ``SnapshotTransport`` finds the file.
     public var location: String
 
+    /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
+    private enum CodingKeys: String, CodingKey {
+        case version = "version"
+        case cluster = "cluster"
+        case index = "index"
+        case term = "term"
+        case digest = "digest"
+        case bytes = "bytes"
+        case checksum = "checksum"
+        case member = "member"
+        case location = "location"
+    }
+
     /// The version that this module writes: 1.
     public static let currentVersion = 1
 

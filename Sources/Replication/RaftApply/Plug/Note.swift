@@ -13,6 +13,35 @@ enum Note: Codable {
     /// The process with this ID claims the leadership, or renews its claim; see ``LeaderClaims``.
     case lead(UInt64, after: UInt64?, term: UInt64?)
 
+    /// The kinds of note.
+    ///
+    /// Other releases read and write this JSON, so a key never changes, and a new associated value must be optional.
+    enum CodingKeys: String, CodingKey, CaseIterable {
+        case read = "read"
+        case report = "report"
+        case forget = "forget"
+        case lead = "lead"
+    }
+
+    private enum ReadCodingKeys: String, CodingKey {
+        case _0 = "_0"
+    }
+
+    private enum ReportCodingKeys: String, CodingKey {
+        case _0 = "_0"
+        case leads = "leads"
+    }
+
+    private enum ForgetCodingKeys: String, CodingKey {
+        case _0 = "_0"
+    }
+
+    private enum LeadCodingKeys: String, CodingKey {
+        case _0 = "_0"
+        case after = "after"
+        case term = "term"
+    }
+
     /// Encodes the note as a log entry: the byte 0, followed by JSON.
     func encoded() -> [UInt8] {
         guard let json = try? JSONEncoder().encode(self) else { preconditionFailure("a note cannot be encoded") }

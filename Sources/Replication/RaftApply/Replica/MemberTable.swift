@@ -20,6 +20,18 @@ package struct MemberHealth: Sendable, Hashable, Codable {
     /// True if the member has stopped, because the log has lost commands that it has applied.
     var hasLostCommands: Bool?
 
+    /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
+    private enum CodingKeys: String, CodingKey {
+        case wallMs = "wallMs"
+        case pendingMs = "pendingMs"
+        case disk = "disk"
+        case isCatchingUp = "isCatchingUp"
+        case heldIndex = "heldIndex"
+        case snapshotFailure = "snapshotFailure"
+        case log = "log"
+        case hasLostCommands = "hasLostCommands"
+    }
+
     /// How long the member's work takes: the age of its unfinished work, or the mean of its recent slow operations.
     var delayMs: Int64 { max(pendingMs ?? disk.pendingMs, disk.meanSlowMs) }
 }

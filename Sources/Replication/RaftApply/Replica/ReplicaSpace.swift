@@ -17,6 +17,15 @@ public struct ReplicaSpace: Sendable, Hashable, Codable {
     /// Whether the disk has filled up despite the reserve, so that the replica applies nothing until space is freed.
     public var isWaiting = false
 
+    /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
+    private enum CodingKeys: String, CodingKey {
+        case freeBytes = "freeBytes"
+        case totalBytes = "totalBytes"
+        case reserveBytes = "reserveBytes"
+        case queueBytesMax = "queueBytesMax"
+        case isWaiting = "isWaiting"
+    }
+
     /// The worst-case space amplification of a queued byte: two bytes in half-full pages, and one in a snapshot.
     fileprivate static let amplification: UInt64 = 3
 

@@ -19,6 +19,14 @@ package struct DiskDelay: Sendable, Hashable, Codable {
     /// How long ago the last of them ended; 0 while one is unfinished.
     package var calmMs: Int64 = 0
 
+    /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
+    private enum CodingKeys: String, CodingKey {
+        case pendingMs = "pendingMs"
+        case slowOperations = "slowOperations"
+        case slowMs = "slowMs"
+        case calmMs = "calmMs"
+    }
+
     package init() {}
 
     /// The mean duration of the recent slow operations; 0 if there were none.
