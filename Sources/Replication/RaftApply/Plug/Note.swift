@@ -47,4 +47,21 @@ enum Note: Codable {
         guard let json = try? JSONEncoder().encode(self) else { preconditionFailure("a note cannot be encoded") }
         return [0] + json
     }
+
+    /// Decodes a log entry that begins with the byte 0; returns nil for a kind that this version does not know.
+    ///
+    /// - Throws: `DecodingError` if the entry is not a JSON object, or if the fields of a known kind are invalid.
+    static func decode(_ entry: [UInt8]) throws -> Note? {
+        try JSONDecoder().decode(KnownNote.self, from: Data(entry.dropFirst())).note
+    }
+}
+
+/// Distinguishes an unknown kind from invalid fields, for both of which the synthesised decoder throws.
+private struct KnownNote: Decodable {
+    let note: Note?
+
+    init(from decoder: any Decoder) throws {
+        let kinds = try decoder.container(keyedBy: Note.CodingKeys.self).allKeys
+        note = kinds.isEmpty ? nil : try Note(from: decoder)
+    }
 }

@@ -1,6 +1,6 @@
 internal import Bytes
-private import FoundationEssentials
 internal import Holdfast
+private import Logging
 internal import Platform
 internal import ReplayStore
 
@@ -51,6 +51,7 @@ final class PluggedEngine: ConsensusEngine {
     private let source: any TimeSource
     private let process = UInt64.random(in: 1...(.max))
     private let state: Lock<State>
+    private let invalidNotes = LogThrottle()
 
     init(_ stateMachine: FailoverStateMachine, _ options: ReplicaOptions, _ source: any TimeSource) {
         (self.stateMachine, self.options, self.source) = (stateMachine, options, source)
@@ -225,7 +226,7 @@ final class PluggedEngine: ConsensusEngine {
 
     /// Applies a note, such as a member's report or a leadership claim, to this member's in-memory state.
     private func take(_ entry: LogEntry) {
-        guard let note = try? JSONDecoder().decode(Note.self, from: Data(entry.command.dropFirst())) else { return }
+        guard let note = decodeNote(entry) else { return }
         let now = source.elapsedMilliseconds
         state.withLock { state in
             switch note {
@@ -239,6 +240,25 @@ final class PluggedEngine: ConsensusEngine {
             case .lead(let process, let previous, let term):
                 state.claims.add(of: process, at: entry.index, after: previous, term: term, now: now)
             }
+        }
+    }
+
+    /// Decodes a note; returns nil for an unknown kind, and for an invalid note, which it logs.
+    ///
+    /// Skipping a note cannot make the state diverge, but this member may then miss another's reports or claims.
+    private func decodeNote(_ entry: LogEntry) -> Note? {
+        do {
+            return try Note.decode(entry.command)
+        } catch {
+            guard let unlogged = invalidNotes.admit() else { return nil }
+            options.logger.warning(
+                "A note in the log cannot be decoded, so a member's report or leadership claim may be missed",
+                metadata: [
+                    "holdfast.index": "\(entry.index)", "holdfast.error": "\(error)",
+                    "holdfast.unlogged": "\(unlogged)",
+                ]
+            )
+            return nil
         }
     }
 
