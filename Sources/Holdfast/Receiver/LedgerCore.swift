@@ -226,7 +226,7 @@ struct LedgerCore: Sendable {
         guard Int64(end) <= limit else {
             throw .full(
                 nil,
-                limit: "fileSize",
+                limit: .fileSize,
                 "The ledger would grow beyond \(limit) bytes, the process's limit on the size of files. Nothing was "
                     + "stored. Raise the limit ('ulimit -f')."
             )

@@ -27,7 +27,7 @@ extension HoldfastError {
     static func appliedOrigins(_ limit: Int, index: Int?) -> Self {
         var error = Self.full(
             nil,
-            limit: "origins",
+            limit: .origins,
             "A set of identities has at most \(limit) origins. Nothing was changed. Load only the rows of the origins "
                 + "that you need, or delete the rows of removed regions."
         )

@@ -93,7 +93,7 @@ extension HoldfastError {
                 code: .full,
                 message: "The store's memory map is full. Deliver the queued writes, then run 'holdfast compact'."
             )
-            field = "map"
+            limit = .map
         } else if error == .noAddressSpace {
             self.init(
                 code: .full,
@@ -102,14 +102,14 @@ extension HoldfastError {
                     + "The store was not opened, and its data is unchanged. Close other stores, or raise the limit "
                     + "('ulimit -v')."
             )
-            field = "map"
+            limit = .map
         } else if error.isDatabasesFull {
             self.init(
                 code: .full,
                 message: "The store has no LMDB table left, because too many regions were added and removed. Close "
                     + "it, and run 'holdfast compact'."
             )
-            field = "tables"
+            limit = .tables
         } else if error.isPanic {
             self.init(
                 code: .poisoned,
@@ -160,14 +160,14 @@ extension HoldfastError {
         case 2, 20: self.init(code: .notFound, message: "There is no such file or directory.")
         case 28, 122:
             self.init(code: .full, message: "The disk is full. Free space on it, or deliver the queued writes.")
-            field = "disk"
+            limit = .disk
         case 27:
             self.init(
                 code: .full,
                 message:
                     "The file would exceed the process's limit on the size of files. Raise the limit ('ulimit -f')."
             )
-            field = "fileSize"
+            limit = .fileSize
         case 24:
             self.init(
                 code: .ioFailed,

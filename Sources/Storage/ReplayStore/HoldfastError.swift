@@ -332,6 +332,11 @@ public struct HoldfastError: Error, Sendable, Hashable {
         get { details.field }
         set { details.field = newValue }
     }
+    /// The limit that ``field`` names, for ``Code/full``; nil if it names none that this version knows.
+    package var limit: CapacityLimit? {
+        get { code == .full ? field.flatMap(CapacityLimit.init) : nil }
+        set { field = newValue?.rawValue }
+    }
     /// The zero-based index of the offending write among the writes that were passed to the append.
     public var index: Int? {
         get { details.index }
@@ -400,18 +405,18 @@ extension HoldfastError {
     /// `neverFits`: Whether the call alone exceeds the limit, so that waiting for room cannot help.
     package static func full(
         _ region: RegionID?,
-        limit: String,
+        limit: CapacityLimit,
         _ text: ErrorText,
         neverFits: Bool = false
     ) -> Self {
         var error = Self(code: .full, text: text, region: region)
-        error.field = limit
+        error.limit = limit
         error.neverFits = neverFits
         return error
     }
 
     /// Whether the error means that a disk is full, as opposed to a queue limit, which also has the code `full`.
-    package var isDiskFull: Bool { code == .full && field == "disk" }
+    package var isDiskFull: Bool { limit == .disk }
 
     package static func tooLarge(_ text: ErrorText, index: Int?, limit: String) -> Self {
         var error = Self(code: .tooLarge, text: text)

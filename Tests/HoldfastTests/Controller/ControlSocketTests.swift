@@ -251,7 +251,7 @@ import TextFormats
         }
         var error = HoldfastError.full(
             "a",
-            limit: "disk",
+            limit: .disk,
             "\("None", as: .nothingQueued), \("x", as: .difference(from: 2))"
         )
         (error.role, error.state, error.attempted, error.count, error.index) = (.primary, .suspect, "b", 1, 2)

@@ -47,7 +47,7 @@ import Testing
         return caller
     }
 
-    private let diskIsFull = HoldfastError.full(nil, limit: "disk", "a test")
+    private let diskIsFull = HoldfastError.full(nil, limit: .disk, "a test")
 
     @Test("health() shows that the last tick failed, until one succeeds") func tickFails() async throws {
         let deployment = try await Deployment()

@@ -240,7 +240,7 @@ struct AppendCall: Sendable {
             default: words
             }
         }
-        if error.code == .full, error.field != "disk", error.field != "fileSize" {
+        if error.limit?.isDeterministic == true {
             named.message += " 'holdfast replay' delivers a queue, and 'holdfast region limits' changes the limits."
         }
         if error.code == .outcomeUnknown {

@@ -216,7 +216,7 @@ struct Refusal: Error {
     /// `invalidRegion`: The region that the command names. If its name is invalid, the response shows that name instead
     /// of the placeholder that the controller was given.
     init(_ error: HoldfastError, invalidRegion: NamedRegion?) throws(HoldfastError) {
-        let isSystemFailure = error.field == "disk" || error.field == "map"
+        let isSystemFailure = error.limit?.isDeterministic == false
         guard Self.codes.contains(error.code), !isSystemFailure else { throw error }
         guard let invalidRegion, !invalidRegion.isName, error.region == invalidRegion.id else {
             // Omit the temporary store's path, which differs on each run.

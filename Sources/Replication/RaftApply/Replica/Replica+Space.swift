@@ -79,7 +79,7 @@ extension Replica {
         guard space.freeBytes < live + margin else { return }
         throw .full(
             nil,
-            limit: "disk",
+            limit: .disk,
             "A copy of the store needs \(live >> 20) MiB, and the disk of replica '\(options.name)' has only "
                 + "\(space.freeBytes >> 20) MiB free. Nothing was written. Free space on it, or deliver the queued writes."
         )
@@ -116,7 +116,7 @@ extension Replica {
         guard isWaitingForSpace else { return }
         throw .full(
             nil,
-            limit: "disk",
+            limit: .disk,
             "The disk of replica '\(options.name)' is full, so it applies nothing after index \(stateMachine.applied.index). "
                 + "Nothing was proposed. Ask another replica, and free space on this one."
         )

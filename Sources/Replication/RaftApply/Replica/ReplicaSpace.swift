@@ -105,14 +105,14 @@ struct SpaceAdmission: Sendable {
         guard purpose == .append else {
             return .full(
                 nil,
-                limit: "disk",
+                limit: .disk,
                 "The disk of replica '\(member)' is too full to rewrite these entries: \(state). They are unchanged. "
                     + "Free space on that disk, or export and drop dead letters, which are stored uncompressed."
             )
         }
         return .full(
             nil,
-            limit: "disk",
+            limit: .disk,
             "The disk of replica '\(member)' is too full for this append: \(state). \(ErrorText.nothingQueued). Deliver "
                 + "the queued writes, or free space on that disk. Appends then work again without a restart."
         )

@@ -192,15 +192,14 @@ struct ReplicaState: Sendable {
 
 extension HoldfastError {
     /// Whether the error is a deterministic refusal of the command, as opposed to a local failure of this replica.
-    fileprivate var isBusinessRefusal: Bool {
+    var isBusinessRefusal: Bool {
         switch code {
         case .unknownRegion, .noSecondaryAvailable, .illegalTransition, .replayPending, .needsResync, .staleEpoch,
             .invalidConfiguration, .tooLarge, .identityBelowFloor, .identityConflict, .positionOutOfRange, .staleToken,
             .notConfigured:
             true
-        // A queue limit is a deterministic refusal, because every replica reaches it at the same entry. A limit of the
-        // disk or of the data file affects only this replica.
-        case .full: !["disk", "fileSize", "map", "tables", "reserve"].contains(field)
+        // An error that names no limit counts as local, because stopping is safe and diverging is not.
+        case .full: limit?.isDeterministic ?? false
         default: false
         }
     }

@@ -258,7 +258,7 @@ final class SpaceAllocator {
     private func full(_ why: String, advice: String = "") -> HoldfastError {
         .full(
             nil,
-            limit: "disk",
+            limit: .disk,
             "The disk is full: \(why). \(ErrorText.nothingQueued). Free space on the disk, or deliver the queued "
                 + "writes and then compact the store. \(reserveBytesMin >> 10) KiB are reserved so that "
                 + "acknowledgements can still be written.\(advice)"
@@ -269,7 +269,7 @@ final class SpaceAllocator {
     private func fileSize(_ state: ErrorText, _ otherwise: String? = nil) -> HoldfastError {
         .full(
             nil,
-            limit: "fileSize",
+            limit: .fileSize,
             "The data file would grow beyond \(System.fileSizeMax) bytes, the process's limit on the size of files. "
                 + state + " Raise the limit ('ulimit -f')\(otherwise.map { ",\($0)" } ?? ".")"
         )
@@ -286,7 +286,7 @@ final class SpaceAllocator {
         guard needed > Int64(environment.mapSizeBytes), freeInside() / 4 < needed - used else { return nil }
         return .full(
             nil,
-            limit: "map",
+            limit: .map,
             "The store's memory map of \(environment.mapSizeBytes) bytes is full. \(ErrorText.nothingQueued). Deliver "
                 + "the queued writes, or reopen the store, which enlarges the map as far as 'mapSizeBytes' and the "
                 + "process's limit on address space ('ulimit -v') allow."

@@ -227,12 +227,13 @@ extension StoreTransaction {
         let bytes = core.isReplicated ? retry.rawBytes : retry.bytes
         let own = try excess(of: queue, adding: count, bytes: bytes, now: retry.now)
         let all = try totalExcess([(region, bytes, count)])[region]
-        guard let limit = own.limit ?? all?.limit.map({ "total.\($0)" }) else { return }
+        guard let limit = own.limit ?? all?.totalLimit else { return }
         throw .full(
             region,
             limit: limit,
             "The queue of region '\(region)' has no room for \(count) dead letters, and its oldest entries are not "
-                + "dropped to make room. Wait until the region has received its queue, or raise the limit on \(limit)."
+                + "dropped to make room. Wait until the region has received its queue, or raise the limit on "
+                + "\(limit.rawValue)."
         )
     }
 }

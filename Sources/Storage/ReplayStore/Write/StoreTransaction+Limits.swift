@@ -15,12 +15,14 @@ extension StoreTransaction {
         var before: Timestamp?
 
         var isNone: Bool { limit == nil }
-        /// The name of the first limit for which entries must leave.
-        var limit: String? {
-            if entriesAtMost != nil { return "entries" }
-            if storedAtMost != nil { return "bytes" }
-            return before == nil ? nil : "age"
+        /// The first limit for which entries must leave.
+        var limit: CapacityLimit? {
+            if entriesAtMost != nil { return .entries }
+            if storedAtMost != nil { return .bytes }
+            return before == nil ? nil : .age
         }
+        /// The same for a result of `totalExcess`; there is no total limit on age.
+        var totalLimit: CapacityLimit? { limit.map { $0 == .entries ? .totalEntries : .totalBytes } }
 
         mutating func keep(entries: UInt64) { entriesAtMost = min(entries, entriesAtMost ?? .max) }
         mutating func keep(stored: UInt64) { storedAtMost = min(stored, storedAtMost ?? .max) }
@@ -41,14 +43,14 @@ extension StoreTransaction {
         let entries = queue.row.entries + waiting
         let stored = core.limitedBytes(queue.row) &+ UInt64(queue.singles.bytes)
         guard queue.row.nextPosition < UInt64.max - waiting - added else {
-            throw .full(region, limit: "position", "The queue of region '\(region)' has used every position.")
+            throw .full(region, limit: .position, "The queue of region '\(region)' has used every position.")
         }
         var excess = Excess()
         if let limit = limits.entriesMax, entries + added > limit {
             guard dropsOldest(queue), added <= limit else {
                 throw .full(
                     region,
-                    limit: "entries",
+                    limit: .entries,
                     "The queue of region '\(region)' holds \(entries) of at most \(limit) entries, and the call's "
                         + "\(added) do not fit. \(ErrorText.nothingQueued). "
                         + (limit == 0
@@ -63,7 +65,7 @@ extension StoreTransaction {
             guard dropsOldest(queue), bytes <= limit else {
                 throw .full(
                     region,
-                    limit: "bytes",
+                    limit: .bytes,
                     "The queue of region '\(region)' holds \(stored) of at most \(limit) bytes as stored, and up to "
                         + "\(bytes) more do not fit. \(ErrorText.nothingQueued). "
                         + "\(bytes > limit ? Self.tooMuch(limit, added, "the limit") : Self.makeRoom)",
@@ -76,7 +78,7 @@ extension StoreTransaction {
             guard dropsOldest(queue) else {
                 throw .full(
                     region,
-                    limit: "age",
+                    limit: .age,
                     "The oldest entry for region '\(region)', position \(queue.row.headPosition), has been queued for "
                         + "longer than the age limit of \(limits.ageMaxMilliseconds ?? 0) ms. "
                         + "\(ErrorText.nothingQueued). \(Self.makeRoom)"
@@ -172,14 +174,14 @@ extension StoreTransaction {
         guard limits != .unlimited, !needs.isEmpty else { return [:] }
         var excess: [RegionID: Excess] = [:]
         if let limit = limits.bytesMax {
-            let allowed = try allowed(limit, "bytes", needs.map { ($0.region, $0.bytes, $0.entries) }) { queue in
+            let allowed = try allowed(limit, .totalBytes, needs.map { ($0.region, $0.bytes, $0.entries) }) { queue in
                 core.limitedBytes(queue.row) &+ UInt64(queue.singles.bytes)
             }
             for (region, bytes) in allowed { excess[region, default: Excess()].keep(stored: bytes) }
         }
         if let limit = limits.entriesMax {
             let needs = needs.map { ($0.region, $0.entries, entries: $0.entries) }
-            let allowed = try allowed(limit, "entries", needs) { queue in
+            let allowed = try allowed(limit, .totalEntries, needs) { queue in
                 queue.row.entries &+ UInt64(queue.singles.count)
             }
             for (region, entries) in allowed { excess[region, default: Excess()].keep(entries: entries) }
@@ -190,7 +192,7 @@ extension StoreTransaction {
     /// Returns a target size for each region that exceeds its allowance; throws `full` if one cannot drop entries.
     private func allowed(
         _ limit: UInt64,
-        _ unit: String,
+        _ kind: CapacityLimit,
         _ needs: [(RegionID, UInt64, entries: UInt64)],
         _ use: (QueueState) -> UInt64
     ) throws(HoldfastError) -> [RegionID: UInt64] {
@@ -207,10 +209,11 @@ extension StoreTransaction {
             guard core.queues[region].map({ dropsOldest($0) }) == true, need <= allowed else {
                 // The most that this region could use: the total limit less the shares reserved for other regions.
                 let most = shares.allowed(region, [:])
+                let unit = kind == .totalBytes ? "bytes" : "entries"
                 let otherwise = "Wait until the regions have received their queues, or raise the total limit."
                 throw .full(
                     region,
-                    limit: "total.\(unit)",
+                    limit: kind,
                     "The total limit for all queues is \(limit) \(unit). Region '\(region)' can currently use "
                         + "\(allowed) of them and already uses \(own), so \(need) more do not fit. "
                         + "\(ErrorText.nothingQueued). "

@@ -71,7 +71,7 @@ extension HoldfastError {
     fileprivate static func noNumbers(_ region: RegionID, _ origin: RegionID) -> Self {
         .full(
             region,
-            limit: "sequence",
+            limit: .sequence,
             "The store cannot assign a sequence number to a write for region '\(region)', because origin '\(origin)' "
                 + "has already used the highest possible one. \(ErrorText.nothingQueued). Give new writes an identity "
                 + "with another origin.",

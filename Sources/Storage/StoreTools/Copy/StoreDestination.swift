@@ -191,7 +191,7 @@ extension HoldfastError {
     func whereFull(_ path: String, _ message: String) -> HoldfastError {
         guard isDiskFull else { return self }
         var explained = HoldfastError(code: .full, message: message).at(path)
-        explained.field = "disk"
+        explained.limit = .disk
         explained.systemCall = systemCall
         return explained
     }

@@ -29,7 +29,7 @@ extension HoldfastError {
         case .poisoned where cause == .damaged: "holdfast check \(store) --level deep"
         case .damaged: "holdfast check \(store) --level full"
         // Suggest nothing if the file size limit was hit or the store does not exist: `queues` would not help.
-        case .full where field == "fileSize" || !FileSystem.exists(path + "/data.mdb"): nil
+        case .full where limit == .fileSize || !FileSystem.exists(path + "/data.mdb"): nil
         case .needsResync where (try? StoreLocation(path).openReader().superblock().hasWAL) == true:
             "holdfast replication status \(store)"
         case .needsResync: region.map { "holdfast region clear-resync \(store) --region \($0)" }
