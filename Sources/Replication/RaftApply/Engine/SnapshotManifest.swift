@@ -12,7 +12,7 @@ public struct SnapshotManifest: Sendable, Hashable, Codable {
     public var digest: String
     /// The size of the file, in bytes.
     public var bytes: UInt64
-    /// XXH3-128 of the file, as 32 hexadecimal digits.
+    /// XXH3-128 of the XXH3-128 hashes of each MiB of the file, as 32 hexadecimal digits.
     public var checksum: String
     /// The member that wrote the snapshot.
     public var member: String
