@@ -2,7 +2,7 @@ package import Foundation
 private import ReplayFormat
 private import Zstd
 
-/// A store, or a receiver's store, that some version of the format wrote, and that is kept with the tests.
+/// A store, a receiver's store or a replicated log that some version wrote, and that is kept with the tests.
 ///
 /// `SIZE` in `data.mdb.SIZE.zst` is the size of the decompressed file.
 package struct Fixture: Sendable, CustomStringConvertible {
@@ -11,7 +11,7 @@ package struct Fixture: Sendable, CustomStringConvertible {
         package var description: String
     }
 
-    /// The version of the format that wrote it, such as `version-1`.
+    /// The version of the format that wrote it, such as `version-1`; `replication` for a log.
     package var version: String
     package var name: String
 
@@ -31,11 +31,13 @@ package struct Fixture: Sendable, CustomStringConvertible {
     /// The version of the fixtures that this program makes.
     package static var current: String { "version-\(Superblock.currentVersion)" }
 
-    /// Every fixture of every version.
-    package static var all: [Fixture] {
-        names(in: root).flatMap { version in
-            names(in: root.appending(path: version)).map { Fixture(version: version, name: $0) }
-        }
+    /// The stores of every version.
+    package static var all: [Fixture] { names(in: root).filter { $0.hasPrefix("version-") }.flatMap(fixtures) }
+    /// The replicated log and the snapshot files of each release.
+    package static var replication: [Fixture] { fixtures(in: "replication") }
+
+    private static func fixtures(in folder: String) -> [Fixture] {
+        names(in: root.appending(path: folder)).map { Fixture(version: folder, name: $0) }
     }
 
     private static func names(in directory: URL) -> [String] {

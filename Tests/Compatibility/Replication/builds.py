@@ -1,0 +1,57 @@
+"""Builds RaftApply at any commit, and links the programs of this folder against such a build."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[2]
+CACHE = ROOT / ".build-upgrade"
+# RaftApply and its dependencies. Those from ServiceLifecycle on exist only in a build with the default traits.
+MODULES = """
+RaftApply Holdfast StoreTools ReplayStore ReplayFormat RegionFailover TextFormats Journal Pages LMDB Zstd Bytes Platform
+CXXHash Logging Metrics CoreMetrics ServiceLifecycle UnixSignals ConcurrencyHelpers AsyncAlgorithms DequeModule
+OrderedCollections ContainersPreview InternalCollectionsUtilities
+"""
+
+
+def build(commit: str | None) -> Path:
+    """Builds a commit, or the working tree for None; returns the directory with the modules and object files."""
+    subprocess.run([ROOT / "Tools/prepare", "liblmdb-dev", "libzstd-dev", "libxxhash-dev", "pkg-config"], check=True)
+    source = export(commit) if commit else ROOT
+    scratch = source / ".build" if commit else CACHE / "current"
+    command = ["swift", "build", "--package-path", str(source), "--scratch-path", str(scratch), "--target", "RaftApply"]
+    # The release configuration compiles each module as a whole, which is faster than a debug build.
+    command += ["--configuration", "release", "-Xswiftc", "-Onone", "-Xswiftc", "-enable-testing"]
+    command += ["--disable-default-traits", "-debug-info-format", "none"]
+    subprocess.run(command, check=True, env=os.environ | {"SWIFT_DETERMINISTIC_HASHING": "1"})
+    return scratch / "release"
+
+
+def export(commit: str) -> Path:
+    """Extracts the files of a commit, unless an earlier run has done so."""
+    full_hash = subprocess.check_output(["git", "rev-parse", "--verify", commit], cwd=ROOT, text=True).strip()
+    source = CACHE / full_hash / "holdfast"
+    if not source.exists():
+        partial = source.with_suffix(".partial")
+        partial.mkdir(parents=True, exist_ok=True)
+        archive = subprocess.check_output(["git", "archive", full_hash], cwd=ROOT)
+        subprocess.run(["tar", "-x"], input=archive, cwd=partial, check=True)
+        if (ROOT / "Package.resolved").exists():
+            shutil.copy(ROOT / "Package.resolved", partial)
+        partial.rename(source)
+    return source
+
+
+def link(folder: str, built: Path, program: Path, *flags: str) -> Path:
+    """Compiles the Swift files of a folder against a finished build, and returns the program."""
+    if not (built / "Modules/RaftApply.swiftmodule").exists():
+        raise SystemExit(f"'{built}' has no build of RaftApply. Name a directory such as .build-tests/release.")
+    command = ["swiftc", "-swift-version", "6", "-wmo", "-module-name", folder, "-I", str(built / "Modules"), *flags]
+    for module_map in [*ROOT.glob("Sources/Support/C*/**/module.modulemap"), *built.glob("CXXHash.build/*.modulemap")]:
+        command += ["-Xcc", f"-fmodule-map-file={module_map}"]
+    command += map(str, sorted((HERE / folder).glob("*.swift")))
+    command += [str(file) for module in MODULES.split() for file in built.glob(f"{module}.build/*.o")]
+    subprocess.run([*command, "-o", str(program)], check=True)
+    return program
