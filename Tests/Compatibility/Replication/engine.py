@@ -1,0 +1,136 @@
+"""A consensus engine for the processes of Member/main.swift, which orders their proposals in one list.
+
+A plug needs only a total order and snapshot files from its engine. Unlike a real Raft library, this one lets the test
+decide who leads and whose snapshot a member installs.
+"""
+
+import asyncio
+import itertools
+import shutil
+from pathlib import Path
+
+TIMEOUT_SECONDS = 120
+
+
+class Failure(Exception):
+    """The cluster has broken a promise."""
+
+
+class Stopped(Exception):
+    """The member was stopped before it responded, so the outcome of the request is unknown."""
+
+
+class Engine:
+    def __init__(self, directory: Path, mode: str, tasks: asyncio.TaskGroup) -> None:
+        self.directory = directory
+        self.mode = mode
+        self.tasks = tasks
+        self.log: list[str] = []
+        self.members = [Member(f"n{number}", self) for number in (1, 2, 3)]
+        # The entries that the leaders have replayed, as POSITION:SEQUENCE.
+        self.delivered: set[str] = set()
+
+    def commit(self, entry: str) -> None:
+        self.log.append(entry)
+        self.broadcast(f"apply {len(self.log)} {entry}")
+
+    def broadcast(self, line: str) -> None:
+        for member in self.members:
+            if member.is_running:
+                member.send(line)
+
+
+class Member:
+    program: Path
+    process: asyncio.subprocess.Process
+    reader: asyncio.Task[None]
+
+    def __init__(self, name: str, engine: Engine) -> None:
+        self.name = name
+        self.engine = engine
+        self.is_running = False
+        self.batches = 0
+        self.snapshot: Path | None = None
+        self.snapshot_index = 0
+        self.request_ids = itertools.count()
+        self.pending: dict[int, asyncio.Future[str]] = {}
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.program.name})"
+
+    async def start(self, program: Path) -> None:
+        """Starts the process and, as real engines do, restores its snapshot and redelivers the later entries."""
+        self.program = program
+        with (self.engine.directory / f"{self.name}.log").open("ab") as log:
+            pipe = asyncio.subprocess.PIPE
+            self.process = await asyncio.create_subprocess_exec(
+                program,
+                self.name,
+                self.engine.mode,
+                cwd=self.engine.directory,
+                stdin=pipe,
+                stdout=pipe,
+                stderr=log,
+                limit=1 << 26,
+            )
+        if self.snapshot:
+            self.send(f"restore {self.snapshot.name}")
+        for index, entry in enumerate(self.engine.log[self.snapshot_index :], self.snapshot_index + 1):
+            self.send(f"apply {index} {entry}")
+        self.is_running = True
+        self.reader = self.engine.tasks.create_task(self.read())
+
+    async def stop(self) -> None:
+        assert self.process.stdin
+        self.is_running = False
+        self.process.stdin.close()
+        await asyncio.wait_for(self.reader, TIMEOUT_SECONDS)
+
+    async def rebuild_from(self, donor: "Member") -> None:
+        """Deletes this member's store, so that it has the earlier entries only through a new snapshot of the donor."""
+        await self.stop()
+        shutil.rmtree(self.engine.directory / self.name)
+        self.snapshot_index = len(self.engine.log)
+        self.snapshot = self.engine.directory / f"{self.name}.snapshot"
+        await donor.request(f"snapshot ./{self.snapshot.name}")
+        await self.start(self.program)
+
+    def send(self, line: str) -> None:
+        assert self.process.stdin
+        self.process.stdin.write(f"{line}\n".encode())
+
+    async def request(self, line: str) -> str:
+        request_id = next(self.request_ids)
+        self.pending[request_id] = asyncio.get_running_loop().create_future()
+        self.send(f"{request_id} {line}")
+        try:
+            return await asyncio.wait_for(self.pending[request_id], TIMEOUT_SECONDS)
+        except TimeoutError:
+            raise Failure(f"{self} did not respond to '{line}'") from None
+
+    async def read(self) -> None:
+        """Handles the output of the process until it exits, and kills it if the test ends first."""
+        assert self.process.stdout
+        try:
+            async for line in self.process.stdout:
+                self.handle(*line.decode().split())
+            status = await self.process.wait()
+        finally:
+            if self.process.returncode is None:
+                self.process.kill()
+                await self.process.wait()
+        if status != 0 or self.is_running:
+            raise Failure(f"{self} exited with status {status}")
+        while self.pending:
+            self.pending.popitem()[1].set_exception(Stopped())
+
+    def handle(self, kind: str, *words: str) -> None:
+        if kind == "propose":
+            self.engine.commit(words[0])
+        elif kind == "delivered":
+            self.batches += 1
+            self.engine.delivered.update(words)
+        elif kind == "response":
+            self.pending.pop(int(words[0])).set_result(" ".join(words[1:]))
+        elif self.is_running:
+            raise Failure(f"{self}: {kind} {' '.join(words)}")
