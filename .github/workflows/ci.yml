@@ -52,3 +52,28 @@ jobs:
       - uses: actions/checkout@v5
       - run: git config --global --add safe.directory '*'
       - run: ${{ matrix.command }}
+
+  upgrade:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    name: Rolling upgrade from ${{ matrix.commit }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: swift:6.3-bookworm
+      options: --init --volume /tmp
+    strategy:
+      fail-fast: false
+      matrix:
+        # 1.1.0 and 1.2.0.
+        commit: [105b6aee, e2806b5d]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The tests build the earlier release from the history.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory '*'
+      - run: Tools/prepare liblmdb-dev libzstd-dev libxxhash-dev pkg-config python3 etcd-server etcd-client
+      - run: Tools/upgrade-test --commit ${{ matrix.commit }}
+      - run: Tests/Compatibility/Replication/upgrade_plugs.py --commit ${{ matrix.commit }}
+      # No package target contains the recorder, so only this step shows that it still works with the current code.
+      - run: Tests/Compatibility/Replication/record.py unreleased
