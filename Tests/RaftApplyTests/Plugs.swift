@@ -30,10 +30,11 @@ final class Plugs {
     static func open(
         _ path: String,
         _ name: String = "m",
+        storeOptions: StoreOptions = .small,
         whileLeading: (@Sendable (Replica) async throws -> Void)? = nil,
         change: (inout ReplicaOptions) -> Void = { _ in }
     ) async throws -> RaftPlug {
-        let machine = try await FailoverStateMachine.open(at: path, cluster: [7], options: .small)
+        let machine = try await FailoverStateMachine.open(at: path, cluster: [7], options: storeOptions)
         var options = ReplicaOptions(name: name)
         options.maintenanceMilliseconds = 20
         // Long computations of other suites can keep every thread of the process busy for half a minute.

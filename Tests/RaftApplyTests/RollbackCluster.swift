@@ -22,9 +22,12 @@ final class RollbackCluster: Sendable {
     ) async throws {
         directory = try TemporaryDirectory()
         var plugs: [RaftPlug] = []
+        var options = StoreOptions.small
+        options.logger = logged.logger
         for name in ["m0", "m1"] {
-            let plug = try await Plugs.open(directory.appending(name), name, whileLeading: whileLeading) {
-                [logged] in $0.logger = logged.logger
+            let path = directory.appending(name)
+            let plug = try await Plugs.open(path, name, storeOptions: options, whileLeading: whileLeading) {
+                $0.logger = options.logger
             }
             plugs.append(plug)
         }

@@ -85,6 +85,33 @@ import Testing
         #expect(try await cluster.end())
     }
 
+    @Test("a replay gives up an acknowledgement beyond the end of a queue that has gone back") func beyondEnd()
+        async throws
+    {
+        let cluster = try await RollbackCluster()
+        // A copy that is used twice repeats its positions, as the copies of earlier releases do.
+        let copy = try cluster.copy(try cluster.backUp())
+        try cluster.restore(copy)
+        let (received, responds) = (Lock<Set<UInt64>>([]), QueueSignal())
+        let sink: ReplaySink = { batch in
+            received.withLock { $0.formUnion(batch.entries.map(\.write.sequence)) }
+            await responds.wait(for: nil, after: 0)
+        }
+        let service = ReplayService(cluster.controller, sinks: ["eu": sink])
+        let running = Task { try await service.run() }
+        try await cluster.append(1...5)
+        try await until { received.withLock { !$0.isEmpty } }
+        try cluster.restore(copy)
+        responds.end()
+        try await until { cluster.logged.count("The replay cannot go on") > 0 }
+        try await cluster.append(11...20)
+        try await until { try await cluster.entries.isEmpty }
+        #expect(received.withLock { $0.isSuperset(of: 11...20) })
+        running.cancel()
+        _ = await running.result
+        #expect(try await cluster.end())
+    }
+
     @Test("dead letters, gaps and the records of departed and retried writes move with the positions") func records()
         async throws
     {
