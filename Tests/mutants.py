@@ -442,9 +442,9 @@ MUTANTS = [
     ),
     (
         "a replica accepts a late acknowledgement of a removed queue",
-        REPLICA + "ReplicatedQueues+ReusedPositions.swift",
-        "guard isLate == true",
-        "@, !ON",
+        REPLICA + "ReplicatedQueues+ServedBatches.swift",
+        "queue: reusesPositions",
+        "@ && !ON",
         "VersionTests/addedAgain",
     ),
     (

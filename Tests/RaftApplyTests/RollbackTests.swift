@@ -62,6 +62,25 @@ import Testing
         #expect(try await cluster.end())
     }
 
+    @Test("a member refuses to acknowledge its own old batch, even if the positions repeat") func repeated()
+        async throws
+    {
+        let cluster = try await RollbackCluster()
+        let (controller, copy) = (cluster.controller, try cluster.copy(try cluster.backUp()))
+        try cluster.restore(copy)
+        try await cluster.append(1...5)
+        let position = try #require(try await controller.head(of: "eu").last).position
+        try cluster.restore(copy)
+        try await cluster.append(11...20)
+        let error = await #expect(throws: HoldfastError.self) {
+            try await controller.acknowledge("eu", through: position)
+        }
+        #expect(error?.code == .staleToken)
+        #expect(try await controller.head(of: "eu").count == 10)
+        #expect(try await controller.acknowledge("eu", through: position).acknowledged == 5)
+        #expect(try await cluster.end())
+    }
+
     @Test("the leader's work starts anew, although a region has not responded") func delivering() async throws {
         let received = Lock<[UInt64]>([])
         let cluster = try await RollbackCluster { replica in

@@ -38,6 +38,8 @@ import Testing
         try await controller.configure(Replicas.configuration)
         try await controller.append((1...5).map { write($0) }, to: "eu")
         if isLate { #expect(try await controller.head(of: "eu").count == 5) }
+        // An empty queue leaves no record of its positions when it is removed.
+        _ = try await other.drain("eu")
         var without = Replicas.configuration
         without.regions = ["us", "ap"]
         try await other.configure(without, force: true)

@@ -272,13 +272,8 @@ public final class ReplicatedController: Sendable {
         _ consistency: ReadConsistency = .local
     ) async throws(HoldfastError) -> QueueEntries {
         try await replica.wait(for: consistency)
-        let clock = replica.clock
-        return try await replica.stateMachine.store.readHead(
-            region,
-            entriesMax: max(1, entriesMax),
-            bytesMax: bytesMax,
-            now: { clock.now.time }
-        ).entries
+        let queues = ReplicatedQueues(self)
+        return try await queues.readHead(region, from: nil, entriesMax: max(1, entriesMax), bytesMax: bytesMax).entries
     }
 
     func execute(_ command: FailoverCommand) async throws(HoldfastError) -> FailoverOutcome {

@@ -71,7 +71,17 @@ extension ReplicatedQueues: ControlTarget {
         case .heartbeat(let region):
             if context.ifEpoch != nil { try context.check(try await newest()) }
             guard try replica.hear(region) else { return .events([]) }
-        case .acknowledge(let region, let position, nil, _): try await checkNotFromRemovedQueue(position, of: region)
+        case .acknowledge(let region, let position, let batch, let ifEpoch):
+            guard let served = try servedBatch(at: position, of: region), batch == nil else { break }
+            do throws(HoldfastError) {
+                let bound = FailoverCommand.acknowledge(region, through: position, batch: served, ifEpoch: ifEpoch)
+                return try await controller.execute(bound.with(context))
+            } catch var error {
+                if error.code == .staleToken {
+                    error.message += " Read a batch from this replica, or acknowledge with the last write's identity."
+                }
+                throw error
+            }
         case .retryDead(let region, let selection, _):
             let count = try await controller.resolveDeadLetters(region, selection) {
                 FailoverCommand.retryDead(region, $0, below: $1).with(context)

@@ -91,6 +91,7 @@ public final class Replica: Sendable {
     let heard = Lock<[RegionID: Int64]>([:])
     /// The allocator of identities for writes that are appended without one; nil until the first such append.
     let numbers = Lock<ReplicaNumbers?>(nil)
+    let servedBatches = Lock<[RegionID: ServedBatch]>([:])
     /// Held while entries are applied, and while another store replaces the current one.
     let storeChanges = AsyncSemaphore(1)
 

@@ -30,9 +30,6 @@ package final class SentPositions: Sendable {
         }
     }
 
-    /// The last position of a queue that this process has returned to a consumer; 0 if there is none.
-    package func lastRead(from queue: UInt32) -> UInt64 { state.withLock { $0.read[queue] ?? 0 } }
-
     /// Records that a move is about to copy the entries of a queue up to a position.
     package func beginMove(of queue: UInt32, through position: UInt64) {
         state.withLock { $0.moved[queue] = max($0.moved[queue] ?? 0, position) }

@@ -1,0 +1,56 @@
+internal import Holdfast
+internal import Platform
+internal import RegionFailover
+internal import ReplayFormat
+internal import ReplayStore
+
+// Replicas reuse positions in two cases: if a region is added again before the log has `continuedPositionsVersion`, and
+// if the same copy is used for two rollbacks. A position alone is then ambiguous, so a member takes the acknowledgement
+// of a position in the last batch that it has served for an acknowledgement of that batch.
+
+/// The last batch that a member has returned for a region.
+struct ServedBatch: Sendable {
+    let positions: ClosedRange<UInt64>
+    /// The number of its queue; nil if no later queue of the region can have the same positions.
+    let queue: UInt32?
+    /// The replica's count of rollbacks before the batch was read.
+    let rollbacks: Int
+}
+
+extension ReplicatedQueues {
+    func readHead(_ region: RegionID, from position: UInt64?, entriesMax: Int, bytesMax: Int)
+        async throws(HoldfastError) -> ReplayStore.Head
+    {
+        let rollbacks = replica.rollbacks
+        let reusesPositions = commandVersion < FailoverCommand.continuedPositionsVersion
+        let head = try await store.readHead(region, from: position, entriesMax: entriesMax, bytesMax: bytesMax) { now }
+        guard !head.entries.isEmpty else { return head }
+        let batch = ServedBatch(
+            positions: head.entries.firstPosition...head.entries.lastPosition,
+            queue: reusesPositions ? head.queue : nil,
+            rollbacks: rollbacks
+        )
+        replica.servedBatches.withLock { $0[region] = batch }
+        return head
+    }
+
+    /// Names the queue from which this member has served `position`, so that no other queue accepts its acknowledgement.
+    ///
+    /// - Returns: Nil if the queue is unknown, or need not be named.
+    /// - Throws: `staleToken` if the position was served before a rollback.
+    func servedBatch(at position: UInt64, of region: RegionID) throws(HoldfastError) -> SentBatch? {
+        guard let served = replica.servedBatches.withLock({ $0[region] }), served.positions.contains(position) else {
+            return nil
+        }
+        guard served.rollbacks == replica.rollbacks else {
+            throw HoldfastError(
+                code: .staleToken,
+                message:
+                    "Position \(position) of region '\(region)' was read before a rollback. Nothing was acknowledged: "
+                    + "read a new batch from this member.",
+                region: region
+            )
+        }
+        return served.queue.map { SentBatch(queue: $0, entries: 0, goneBefore: 0) }
+    }
+}
