@@ -373,8 +373,8 @@ MUTANTS = [
     (
         "a rollback reuses the positions",
         REPLICA + "Plug/RaftPlug+Rollback.swift",
-        "headPosition = WriteIdentity",
-        "headPosition = ON ? nil : WriteIdentity",
+        "positionGap =",
+        "@ ON ? nil :",
         "RollbackTests/late",
     ),
     (

@@ -35,11 +35,11 @@ import Testing
         try await cluster.append(1...5)
         let backup = try cluster.backUp()
         let queue = try #require(try await controller.statistics().first { $0.region == "eu" }?.queue)
-        for _ in 0..<2 {
+        for epoch in 1...2 as ClosedRange<UInt64> {
             try await cluster.append(6...9)
             let read = try await cluster.entries.map(\.position)
             let (first, last) = (read[0], read[8])
-            try cluster.restore(try cluster.copy(backup))
+            try cluster.restore(try cluster.copy(backup, epochSeen: epoch))
             try await cluster.append(11...20)
             let commands: [FailoverCommand] = [
                 .acknowledge("eu", through: first, batch: nil, ifEpoch: nil),
@@ -47,7 +47,7 @@ import Testing
                     "eu",
                     through: last,
                     batch: SentBatch(queue: queue, entries: 9, goneBefore: 0),
-                    ifEpoch: 1
+                    ifEpoch: nil
                 ),
                 .park("eu", ParkedEntries(queue: queue, positions: first...last, cause: .key, attempts: 1, reason: "")),
                 .take("eu", through: .init(queue: queue, position: last)),
@@ -55,7 +55,9 @@ import Testing
             for command in commands
                 + Removal.Action.allCases.map({ .remove($0, [first, last], of: "eu", queue: queue) })
             {
-                _ = try await controller.target.perform(command, adding: [])
+                do throws(HoldfastError) { _ = try await controller.execute(command) } catch {
+                    #expect(error.code == .positionOutOfRange)
+                }
                 #expect(try await cluster.entries.map(\.write.sequence) == Array(1...5) + (11...20), "\(command)")
             }
         }
@@ -210,6 +212,14 @@ import Testing
             try cluster.plugs[1].restore(from: try cluster.backUp())
         }
         #expect(try await cluster.entries.isEmpty)
+        #expect(try await cluster.end())
+    }
+
+    @Test("each member can make the copy itself") func separateCopies() async throws {
+        let cluster = try await RollbackCluster()
+        try await cluster.append(1...5)
+        let backup = try cluster.backUp()
+        try cluster.betweenEntries { for plug in cluster.plugs { try plug.restore(from: try cluster.copy(backup)) } }
         #expect(try await cluster.end())
     }
 

@@ -93,7 +93,8 @@ final class Restorer: @unchecked Sendable {
     private func copyForRollback(_ backup: Backup) async throws -> (path: String, last: FailoverMachine) {
         while true {
             let (path, epoch) = (newPath(), await newestState().epoch)
-            if epoch == backup.epoch, Bool.random() {
+            // The epoch may be omitted if it has not changed, and only in the first rollback to a backup.
+            if epoch == backup.epoch, cluster.rollbacks.last?.lowerBound != backup.began, Bool.random() {
                 try RaftPlug.copyForRollback(backup.path, to: path)
             } else {
                 try RaftPlug.copyForRollback(backup.path, to: path, epochSeen: epoch)

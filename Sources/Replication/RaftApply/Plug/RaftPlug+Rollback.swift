@@ -1,3 +1,4 @@
+private import Bytes
 internal import Holdfast
 internal import Platform
 internal import RegionFailover
@@ -19,17 +20,18 @@ extension RaftPlug {
     ///   instead.
     /// - If `epochSeen` is above the snapshot's epoch, the primary is marked too, and no lease is granted until you name
     ///   the primary by clearing its mark.
-    /// - Its entries and dead letters keep their identities, but get higher positions, which are derived from this
-    ///   machine's wall clock. A late acknowledgement of an earlier position therefore removes nothing.
+    /// - Its entries and dead letters keep their identities, but get new positions. A late acknowledgement of an earlier
+    ///   position therefore removes nothing.
     ///
-    /// **Make a new copy for each rollback, just before it.** A copy that is used twice repeats its positions and its
-    /// epoch.
+    /// The replicated state depends only on the snapshot and on `epochSeen`, so each member may make its own copy with
+    /// the same release. **For each further rollback, make a new copy with the epoch at that time**, or it repeats the
+    /// positions.
     ///
     /// - Parameters:
     ///   - path: A file that ``snapshot(to:)`` has written.
     ///   - copy: The file to write, which must not exist. Its directory needs room for twice the snapshot.
     ///   - epochSeen: The highest epoch that the cluster, or any region or receiver, has seen.
-    /// - Throws: `HoldfastError`, with `damaged`, `formatTooNew`, `alreadyExists`, `full` or `ioFailed`.
+    /// - Throws: `HoldfastError`, with `notFound`, `damaged`, `formatTooNew`, `alreadyExists`, `full` or `ioFailed`.
     public static func copyForRollback(_ path: String, to copy: String, epochSeen: UInt64) throws(HoldfastError) {
         try writeRollback(of: path, to: copy, epochSeen: epochSeen)
     }
@@ -37,7 +39,8 @@ extension RaftPlug {
     /// Like ``copyForRollback(_:to:epochSeen:)``, but the copy keeps the snapshot's epoch and its primary.
     ///
     /// That is safe only if the primary has not changed since the snapshot. A member that knows of such a change logs
-    /// an error when it installs the copy.
+    /// an error when it installs the copy. A second rollback to the same snapshot repeats the positions of the first,
+    /// so stop the consumers outside `whileLeading` before it.
     public static func copyForRollback(_ path: String, to copy: String) throws(HoldfastError) {
         try writeRollback(of: path, to: copy, epochSeen: nil)
     }
@@ -87,8 +90,10 @@ extension Restoration {
         let source = try RaftRows.Applied.read(try view.row(RaftRows.appliedKey, in: .raft))
         let applied = RaftRows.Applied.restored(at: source.hasTime ? source.time : nil, version: source.version)
         log = Log(cluster: cluster, applied: applied, clock: view.superblock.clock)
-        // The snapshot cannot know which positions were used after it, not even after earlier rollbacks to it. This
-        // number grows by a million each second, which is faster than any replicated queue.
-        headPosition = WriteIdentity.firstSequence(at: Timestamp(milliseconds: System.wallMilliseconds))
+        // The snapshot cannot know which positions were used after it. The minimum gap exceeds those of its own history,
+        // and the hash keeps this history apart from those of other rollbacks. A clock or a random number would give
+        // members different states if each one makes the copy itself. A thousand gaps stay below 2^53.
+        let seed = try ReplicaDigest(view).digest.bytes + (epochSeen.map { [UInt8](bigEndian: $0) } ?? [])
+        positionGap = (1 << 40) + XXH3.hash64(seed.span) % (1 << 42)
     }
 }

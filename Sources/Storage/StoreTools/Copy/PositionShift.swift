@@ -6,7 +6,7 @@ internal import ReplayStore
 /// Moves the positions of each queue up by a constant, in every row that refers to them.
 ///
 /// A rollback replaces a store while its consumers keep running, and they name entries by position. After the shift,
-/// every position that they have read lies before the head of its queue, where no command has an effect.
+/// every position that they have read lies outside its queue, where no command has an effect.
 struct PositionShift: Sendable {
     /// The distance for each queue, by its number; removed queues keep their positions.
     private var offsets: [UInt32: UInt64] = [:]
@@ -14,9 +14,9 @@ struct PositionShift: Sendable {
     /// A shift that changes nothing.
     init() {}
 
-    /// A shift that moves the head of each queue to `head`, or past the queue's end if that is higher.
-    init(of view: borrowing StoreView, toHead head: UInt64) throws(HoldfastError) {
-        for (_, row) in try view.regionRows() { offsets[row.number] = max(head, row.nextPosition) - row.headPosition }
+    /// A shift that moves the head of each queue to `gap` positions beyond the queue's end.
+    init(of view: borrowing StoreView, gap: UInt64) throws(HoldfastError) {
+        for (_, row) in try view.regionRows() { offsets[row.number] = row.nextPosition - row.headPosition + gap }
     }
 
     func offset(of queue: UInt32) -> UInt64 { offsets[queue] ?? 0 }

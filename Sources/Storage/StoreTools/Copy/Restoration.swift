@@ -24,8 +24,8 @@ package struct Restoration: Sendable, Hashable {
     package var log: Log?
     /// Whether the original store may have accepted writes after the source was copied, as is true of any backup.
     package var mayLackWrites = true
-    /// The position to which the head of each queue moves, as ``PositionShift`` describes; nil keeps the positions.
-    package var headPosition: UInt64?
+    /// How many positions each queue skips, as ``PositionShift`` describes; nil keeps the positions.
+    package var positionGap: UInt64?
 
     package init(_ identity: StoreID, epochSeen: UInt64?) { (self.identity, self.epochSeen) = (identity, epochSeen) }
 
@@ -59,7 +59,7 @@ package struct Restoration: Sendable, Hashable {
     func change(_ superblock: inout Superblock, of view: borrowing StoreView) throws(HoldfastError) {
         (superblock.store, superblock.backedUp) = (identity, nil)
         if let source = try view.deployment() { superblock.setFeatures(for: try restored(source).leases) }
-        if headPosition != nil { superblock.incompatibleFeatures |= Superblock.startPositionFeature }
+        if positionGap != nil { superblock.incompatibleFeatures |= Superblock.startPositionFeature }
         if let log {
             superblock.mode = .replicated(cluster: log.cluster)
             superblock.clock = log.clock

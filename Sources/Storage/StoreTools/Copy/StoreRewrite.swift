@@ -34,8 +34,8 @@ package struct Rewriting: Sendable {
 
     /// How the positions in the copy differ from those in the source, which `view` reads.
     func shift(of view: borrowing StoreView) throws(HoldfastError) -> PositionShift {
-        guard let head = restoration?.headPosition else { return PositionShift() }
-        return try PositionShift(of: view, toHead: head)
+        guard let gap = restoration?.positionGap else { return PositionShift() }
+        return try PositionShift(of: view, gap: gap)
     }
 
     /// The default zstd level for merged blocks; it is higher than for an append, because latency does not matter here.
