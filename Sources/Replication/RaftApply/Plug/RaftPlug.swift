@@ -156,7 +156,7 @@ public final class RaftPlug: Sendable {
         try wait { () async throws(HoldfastError) in
             let pause = try await self.pause()
             defer { pause.resume() }
-            try await self.replica.restore(from: path, of: self.engine)
+            try await self.replica.restore(from: path, deliveredBy: self.engine)
         }
     }
 

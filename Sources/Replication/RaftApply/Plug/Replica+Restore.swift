@@ -9,7 +9,7 @@ internal import ReplayStore
 
 extension Replica {
     /// Installs a snapshot file unless it is outdated; the apply loop must be paused.
-    func restore(from path: String, of engine: PluggedEngine) async throws(HoldfastError) {
+    func restore(from path: String, deliveredBy engine: PluggedEngine) async throws(HoldfastError) {
         let file = try SnapshotFile(of: path)
         guard file.manifest.member != options.name || !stateMachine.directory.distrusts(file.store) else {
             throw HoldfastError(
