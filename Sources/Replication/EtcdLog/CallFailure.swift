@@ -47,8 +47,11 @@ extension CallFailure {
     static let silence = "etcd is not responding."
 
     /// The reason for leaving a member that still responds.
-    static var slow: Self {
-        Self(effect: .unknown, reason: .other, isRetryable: true, message: "Another member responds much faster.")
+    static var slow: Self { retry("Another member responds much faster.") }
+
+    /// A failure that this client has found itself, and after which it tries the next member.
+    static func retry(_ message: String) -> Self {
+        Self(effect: .unknown, reason: .other, isRetryable: true, message: message)
     }
 
     /// The failure of a request that was not sent because the `EtcdLog` had been closed.

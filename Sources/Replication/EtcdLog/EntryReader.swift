@@ -9,8 +9,8 @@ internal import SwiftProtobuf
 
 /// Reads the log's entries from etcd on behalf of one iterator of ``EtcdLog/entries(after:)``.
 ///
-/// It normally follows an etcd watch, and resumes after the last delivered entry whenever the watch fails. If etcd has
-/// compacted the revisions that the watch needs, it catches up by reading the entries' keys directly.
+/// It normally follows an etcd watch, and resumes after the last delivered entry whenever the watch fails or skips an
+/// entry. If etcd has compacted the revisions that the watch needs, it catches up by reading the entries' keys directly.
 struct EntryReader: Sendable {
     /// The progress of the reader, shared by the watch and the task that monitors it.
     struct Progress {
@@ -21,12 +21,20 @@ struct EntryReader: Sendable {
         /// A new watch must start with this same entry, which detects a log that was restored or recreated. Keeping the
         /// entry costs less than hashing each command.
         var entry: LogEntry?
+        /// Where the previous watch started, which detects a restored log even before the first entry is delivered.
+        var start: Start?
         /// How many messages the watches have received.
         var messages = 0
         /// Whether etcd denied permission for the previous watch; etcd also does so if the token has expired.
         var wasForbidden = false
         /// The etcd cluster ID in the first response, which all later responses must match.
         var clusterID: UInt64?
+    }
+
+    /// The first revision of a watch, and the number of entries that were ever written before it.
+    struct Start {
+        let revision: Int64
+        let entriesBefore: Int64
     }
 
     /// Why a watch ended.
@@ -56,7 +64,6 @@ struct EntryReader: Sendable {
             let connection = log.cluster.current
             let failure: CallFailure
             do {
-                try await checkLog(connection)
                 switch try await watch(connection) {
                 case .compacted:
                     if try await readKeys() { return }
@@ -83,36 +90,36 @@ struct EntryReader: Sendable {
 
     /// Asks a member for the end of the log, with a linearizable read.
     ///
-    /// - Returns: The index of the last entry.
+    /// - Returns: The key `head`.
     /// - Throws: `HoldfastError` with `logWentBack`; ``CallFailure``.
-    @discardableResult
-    private func checkLog(_ connection: Connection) async throws -> UInt64 {
+    private func checkLog(_ connection: Connection) async throws -> WireKeyValue {
         // Read the progress first: entries can be delivered while the request is in flight.
         let before = progress.withLock { (last: $0.last, entry: $0.entry?.index ?? 0) }
-        let request = WireRangeRequest.with {
-            $0.key = Data(log.keys.head.bytes)
-            $0.keysOnly = true
+        let reply = try await readHead(connection)
+        guard UInt64(max(reply.revision, 0)) >= before.last else {
+            throw Self.wentBack("etcd is at revision \(reply.revision), but entry \(before.last) has been applied")
         }
-        let reply: WireRangeResponse = try await log.cluster.attempt(
-            connection,
-            log.cluster.configuration.attemptTimeout
-        ) { connection, call in
-            try await connection.call(.range, request, call)
-        }
-        log.cluster.saw(reply.header)
-        try checkCluster(reply.header)
-        guard UInt64(max(reply.header.revision, 0)) >= before.last else {
-            throw Self.wentBack(
-                "etcd is at revision \(reply.header.revision), but entry \(before.last) has been applied"
-            )
-        }
-        let head = reply.kvs.first.map { UInt64(max($0.modRevision, 0)) } ?? 0
         // The replicas' status reports also advance etcd's revision, so a high revision does not prove that no entries
         // are missing. Check the index of the last entry too.
-        guard head >= before.entry else {
-            throw Self.wentBack("the log ends at entry \(head), but entry \(before.entry) was read")
+        guard reply.head.modRevision >= before.entry else {
+            throw Self.wentBack("the log ends at entry \(reply.head.modRevision), but entry \(before.entry) was read")
         }
-        return head
+        return reply.head
+    }
+
+    /// Reads `head` as of a revision, or the current one for 0; a key that does not exist has revision and version 0.
+    private func readHead(_ connection: Connection, at revision: Int64 = 0) async throws
+        -> (head: WireKeyValue, revision: Int64)
+    {
+        let request = WireRangeRequest.with {
+            $0.key = Data(log.keys.head.bytes)
+            $0.revision = revision
+        }
+        let timeout = log.cluster.configuration.attemptTimeout
+        let reply = try await log.cluster.attempt(connection, timeout) { try await $0.call(.range, request, $1) }
+        try checkCluster(reply.header)
+        log.cluster.saw(reply.header)
+        return (reply.kvs.first ?? WireKeyValue(), reply.header.revision)
     }
 
     static func wentBack(_ what: String) -> HoldfastError {
@@ -138,13 +145,29 @@ struct EntryReader: Sendable {
         }
     }
 
-    private func watch(_ connection: Connection) async throws -> Ending {
+    /// Finds where the next watch starts; nil if etcd has compacted that revision.
+    private func findStart(_ connection: Connection) async throws -> Start? {
+        var head = try await checkLog(connection)
         // Start with the last delivered entry if it is known, to verify that the log still has it.
-        let start = progress.withLock { $0.entry?.index == $0.last ? $0.last : $0.last + 1 }
+        let revision = Int64(clamping: progress.withLock { $0.entry?.index == $0.last ? $0.last : $0.last + 1 })
+        do {
+            // The revision before it would be simpler to use, but a trim may have compacted that one.
+            if head.modRevision > revision { head = try await readHead(connection, at: revision).head }
+        } catch let error as CallFailure where error.reason == .compacted {
+            return nil
+        }
+        let start = Start(revision: revision, entriesBefore: head.version - (head.modRevision == revision ? 1 : 0))
+        let previous = progress.withLock { exchange(&$0.start, with: start) }
+        if let previous, previous.revision == revision, previous.entriesBefore != start.entriesBefore {
+            throw Self.wentBack("the number of entries before revision \(revision) has changed")
+        }
+        return start
+    }
+
+    private func watch(_ connection: Connection) async throws -> Ending {
+        guard let start = try await findStart(connection) else { return .compacted }
         let request = WireWatchRequest.with {
-            $0.createRequest.key = Data(log.keys.entries.start.bytes)
-            $0.createRequest.rangeEnd = Data(log.keys.entries.end.bytes)
-            $0.createRequest.startRevision = Int64(clamping: start)
+            $0 = .unshared(from: log.keys.head, through: log.keys.entries.end, startingAt: start.revision)
             $0.createRequest.filters = [.nodelete]
             $0.createRequest.fragment = true
         }
@@ -152,7 +175,7 @@ struct EntryReader: Sendable {
             group.addTask {
                 do {
                     return try await log.cluster.attempt(connection, nil, needsLeader: true) { connection, call in
-                        try await connection.stream(.watch, request, call) { try await follow($0) }
+                        try await connection.stream(.watch, request, call) { try await follow($0, from: start) }
                     }
                 } catch let error as CallFailure {
                     return .failed(error)
@@ -166,7 +189,8 @@ struct EntryReader: Sendable {
     }
 
     /// Delivers the entries of a watch until the watch ends.
-    private func follow(_ messages: ResponseStream<WireWatchResponse>) async throws -> Ending {
+    private func follow(_ messages: ResponseStream<WireWatchResponse>, from start: Start) async throws -> Ending {
+        var sequence = EntrySequence(log.keys, after: start.entriesBefore)
         // The watch starts by repeating the last delivered entry, so check that this entry is unchanged. A log that was
         // restored or recreated has another entry at that index, even if it has grown past it since.
         var unverified = progress.withLock { $0.entry?.index == $0.last ? $0.entry : nil }
@@ -176,10 +200,10 @@ struct EntryReader: Sendable {
                 if message.compactRevision > 0 { return .compacted }
                 throw refusal(message.cancelReason)
             }
+            // A proxy may confirm the watch itself, with a message that has no cluster ID.
+            guard !message.events.isEmpty else { continue }
             try checkCluster(message.header)
-            let puts = message.events.filter { $0.type == .put }.map { event in
-                LogEntry(index: UInt64(max(event.kv.modRevision, 0)), command: Array(event.kv.value))
-            }
+            let puts = try sequence.entries(in: message.events)
             if let entry = unverified, let first = puts.first {
                 guard first.index == entry.index, first.command == entry.command else {
                     throw Self.wentBack("entry \(entry.index) is not the one that was read")
@@ -191,7 +215,7 @@ struct EntryReader: Sendable {
             try await hand(entries)
             if !entries.isEmpty { progress.withLock { $0.wasForbidden = false } }
         }
-        return .failed(CallFailure(effect: .unknown, reason: .other, isRetryable: true, message: "The watch ended."))
+        return .failed(.retry("The watch ended."))
     }
 
     /// Converts the reason that a member gave for cancelling a watch into a failure.
@@ -233,9 +257,9 @@ struct EntryReader: Sendable {
                 continue
             }
             let last = progress.withLock { $0.last }
-            let head: UInt64
+            let head: Int64
             do {
-                head = try await checkLog(connection)
+                head = try await checkLog(connection).modRevision
             } catch let error as CallFailure {
                 return error
             }
@@ -244,12 +268,7 @@ struct EntryReader: Sendable {
             let wasBehind = isBehind
             isBehind = head > last
             if wasBehind, isBehind, progress.withLock({ $0.messages }) == now, !handoff.isFull {
-                return CallFailure(
-                    effect: .unknown,
-                    reason: .other,
-                    isRetryable: true,
-                    message: "The watch has not delivered the entries up to \(head)."
-                )
+                return .retry("The watch has not delivered the entries up to \(head).")
             }
         }
     }

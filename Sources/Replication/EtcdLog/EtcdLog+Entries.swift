@@ -9,7 +9,8 @@ extension EtcdLog {
     ///
     /// The iterator uses an etcd watch on the log's keys, and opens a new one after the last delivered entry whenever a
     /// watch ends. A watch ends if its member stops, loses contact with etcd's leader or does not respond, or if the
-    /// watch stays silent although a quorum has committed later entries.
+    /// watch stays silent although a quorum has committed later entries. It also ends if it skips an entry, which the
+    /// iterator detects from the version of the key `head` before it delivers a later one.
     ///
     /// The iterator applies backpressure by reading at most one delivery ahead. Entries that arrive while the caller is
     /// applying earlier ones are merged into that delivery, so that they share a transaction.

@@ -6,7 +6,7 @@ internal import RaftApply
 /// The numbers of an entry's key are hexadecimal, with a fixed number of digits.
 ///
 /// - `log/<session>/<sequence>/<part>`: an entry.
-/// - `head`: written with each entry, so that its revision is the last index.
+/// - `head`: written with each entry, so that its revision is the last index, and its version counts the entries.
 /// - `trimmed`: the highest index whose entries may have been deleted.
 /// - `compaction`: a time, at whose revision etcd's history is compacted next.
 /// - `log-id`: random bytes, drawn when the log was created.

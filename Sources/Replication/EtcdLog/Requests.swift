@@ -70,6 +70,20 @@ extension Cluster {
     }
 }
 
+extension WireWatchRequest {
+    /// A watch of the keys from `first` through `last`, with a range that no other watch has.
+    ///
+    /// `etcd grpc-proxy` merges the watches of one range. It does so even if one of them is still catching up, which
+    /// then misses events. The range therefore ends at a random point between `last` and the next printable key.
+    static func unshared(from first: Key, through last: Key, startingAt revision: Int64) -> Self {
+        .with {
+            $0.createRequest.key = Data(first.bytes)
+            $0.createRequest.rangeEnd = Data(last.next.bytes + UUID().uuidString.utf8)
+            $0.createRequest.startRevision = revision
+        }
+    }
+}
+
 extension WireCompare {
     /// A transaction condition that holds if `key` was created at `revision`; 0 means that the key must not exist.
     static func created(_ key: Key, at revision: Int64) -> Self {

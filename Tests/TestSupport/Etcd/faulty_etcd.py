@@ -170,11 +170,14 @@ class Member:
         global revision
         self.http.send_data(stream, message(header() + field(3, 1)))
         left, pending = (int(value) << 20 if fault == "flood" else 0), b""
+        version = 0
         while left > 0:
             while len(pending) < 4 * FRAME:
                 revision += 1
                 entry = field(1, b"holdfast/log/x") + field(3, revision) + field(5, VALUE)
-                pending += message(header() + field(11, field(2, entry)))
+                version += 1
+                head = field(1, b"holdfast/head") + field(3, revision) + field(4, version)
+                pending += message(header() + field(11, field(2, entry)) + field(11, field(2, head)))
             while len(pending) >= FRAME:
                 if self.http.local_flow_control_window(stream) < FRAME:
                     self.window.clear()
