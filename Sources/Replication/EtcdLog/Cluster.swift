@@ -13,6 +13,7 @@ final class Cluster: Sendable {
     private struct State {
         var members: Members
         var revisionSeen: Int64 = 0
+        var id: UInt64?
         var isClosed = false
         var outage: Outage?
     }
@@ -57,6 +58,11 @@ final class Cluster: Sendable {
     var outage: Outage? { state.withLock { $0.outage } }
     /// The highest etcd revision that any response has reported so far.
     var revisionSeen: Int64 { state.withLock { $0.revisionSeen } }
+    /// etcd's cluster ID as of the last ``EtcdLog/identity()``; nil before the first.
+    var id: UInt64? {
+        get { state.withLock { $0.id } }
+        set { state.withLock { $0.id = newValue } }
+    }
 
     /// Records the revision of a response, and refreshes the member list if that is due.
     func saw(_ header: WireResponseHeader) {
@@ -64,7 +70,7 @@ final class Cluster: Sendable {
             state.revisionSeen = max(state.revisionSeen, header.revision)
             return !state.isClosed && state.members.claimRefresh()
         }
-        if isDue { Task.here { [self] in await refreshMembers(of: header.clusterID) } }
+        if isDue { Task.here { [self] in await refreshMembers(of: id ?? header.clusterID) } }
     }
 
     /// Switches from `connection` to another member, unless another task has already done so.

@@ -31,13 +31,15 @@ extension EntryReader {
     /// - Returns: True if a trim may have deleted undelivered entries. In that case,
     ///   `LogDelivery/compacted(through:)` has been delivered, and the reader must stop.
     func readKeys() async throws -> Bool {
-        guard try await !hasBeenTrimmed() else { return true }
+        var revision: Int64 = 0
+        guard try await !hasBeenTrimmed(since: &revision) else { return true }
         let (last, delivered) = progress.withLock { ($0.last, $0.entry?.index) }
         var hasDelivered = delivered == nil
         var found: [Listed] = []
         var place = 0
         var end: UInt64?
         try await log.entryKeys(limit: Self.keysAtOnce) { page, header in
+            try advance(&revision, to: header)
             // Skip entries that were written after the first page was read; the next watch delivers them.
             let limit = end ?? UInt64(max(header.revision, 0))
             end = limit
@@ -49,8 +51,8 @@ extension EntryReader {
                 found.append(Listed(index: index, key: Key(bytes: Array(entry.key)), place: place))
             }
         }
-        guard try await !hasBeenTrimmed() else { return true }
-        if let delivered, !hasDelivered, try await log.trimmedIndex() < delivered {
+        guard try await !hasBeenTrimmed(since: &revision) else { return true }
+        if let delivered, !hasDelivered, try await log.readTrimmed().index < delivered {
             throw Self.wentBack("entry \(delivered) was read, but is not in the log")
         }
         found.sort { $0.index < $1.index }
@@ -63,7 +65,7 @@ extension EntryReader {
                 // Some entries have changed since their keys were listed: a trim deleted them, and a retried proposal
                 // may have written one of them again. A trim records its index before it deletes anything, so
                 // `hasBeenTrimmed` detects it.
-                return try await hasBeenTrimmed()
+                return try await hasBeenTrimmed(since: &revision)
             }
             try await hand(entries)
             let bytes = entries.reduce(0) { $0 + $1.command.count }
@@ -73,11 +75,23 @@ extension EntryReader {
         return false
     }
 
+    /// Records the revision of a response, and throws if it is older than the previous one.
+    ///
+    /// In some versions of etcd, a member that was paused can serve a stale read, which would hide entries or a trim.
+    private func advance(_ revision: inout Int64, to header: WireResponseHeader) throws {
+        try checkCluster(header)
+        guard header.revision >= revision else {
+            throw CallFailure.retry("A read has returned revision \(header.revision) after revision \(revision).")
+        }
+        revision = header.revision
+    }
+
     /// Delivers `LogDelivery/compacted(through:)` if a trim may have deleted undelivered entries.
     ///
     /// - Returns: Whether it was delivered.
-    private func hasBeenTrimmed() async throws -> Bool {
-        let trimmed = try await log.trimmedIndex()
+    private func hasBeenTrimmed(since revision: inout Int64) async throws -> Bool {
+        let (trimmed, header) = try await log.readTrimmed()
+        try advance(&revision, to: header)
         guard trimmed > progress.withLock({ $0.last }) else { return false }
         try await handoff.give(.compacted(through: trimmed))
         return true
@@ -113,7 +127,8 @@ extension EntryReader {
         let wanted = Set(run.map(\.index))
         let range = KeyRange(start: run[0].key, end: run[run.count - 1].key.next)
         var entries: [LogEntry] = []
-        try await log.cluster.pages(of: range, limit: Int64(Self.entriesAtOnce), keysOnly: false) { page, _ in
+        try await log.cluster.pages(of: range, limit: Int64(Self.entriesAtOnce), keysOnly: false) { page, header in
+            try checkCluster(header)
             for entry in page where wanted.contains(UInt64(entry.modRevision)) {
                 entries.append(LogEntry(index: UInt64(entry.modRevision), command: Array(entry.value)))
             }

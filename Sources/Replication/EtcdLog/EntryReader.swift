@@ -27,7 +27,7 @@ struct EntryReader: Sendable {
         var messages = 0
         /// Whether etcd denied permission for the previous watch; etcd also does so if the token has expired.
         var wasForbidden = false
-        /// The etcd cluster ID in the first response, which all later responses must match.
+        /// The cluster ID that all responses must have: that of the log's identity, or else of the first response.
         var clusterID: UInt64?
     }
 
@@ -53,7 +53,7 @@ struct EntryReader: Sendable {
     init(log: EtcdLog, index: UInt64, handoff: Handoff<LogDelivery>) {
         self.log = log
         self.handoff = handoff
-        progress = Lock(Progress(last: index))
+        progress = Lock(Progress(last: index, clusterID: log.cluster.id))
     }
 
     /// Reads until the task is cancelled, or until the reader needs a snapshot because entries were trimmed.
@@ -129,8 +129,8 @@ struct EntryReader: Sendable {
         )
     }
 
-    /// Throws `logWentBack` if the response comes from a different cluster than the first response did.
-    private func checkCluster(_ header: WireResponseHeader) throws {
+    /// Throws `logWentBack` if the response comes from a different cluster than the one that is being read.
+    func checkCluster(_ header: WireResponseHeader) throws {
         let cluster = progress.withLock { progress in
             progress.clusterID = progress.clusterID ?? header.clusterID
             return progress.clusterID

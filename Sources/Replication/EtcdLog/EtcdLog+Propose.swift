@@ -82,7 +82,7 @@ extension EtcdLog {
         let trimmed: UInt64
         do throws(RequestFailure) {
             entry = try await cluster.get(key, keysOnly: true).kvs.first
-            trimmed = try await trimmedIndex()
+            trimmed = try await readTrimmed().index
         } catch {
             throw failure.ofWrite
         }

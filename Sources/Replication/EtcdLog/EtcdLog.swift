@@ -50,7 +50,18 @@ public final class EtcdLog: ReplicatedLog {
     public func identity() async throws(HoldfastError) -> LogIdentity {
         let drawn = SessionID(index: .random(in: 0...(.max)), nonce: .random(in: 0...(.max))).description
         let kept = try await update(keys.logID, isWrite: false) { current in current == nil ? Array(drawn.utf8) : nil }
-        return LogIdentity(cluster: Self.identity(kept.value, kept.header), lastIndex: try await barrier())
+        let head = try await read(keys.head, keysOnly: true)
+        // A new replica stores the identity for good, so it must not depend on a single response.
+        guard head.header.clusterID == kept.header.clusterID else {
+            throw HoldfastError(
+                code: .logUnavailable,
+                message:
+                    "Two responses of etcd have different cluster IDs. If this repeats, check that all endpoints, and "
+                    + "all members behind a proxy, belong to one cluster."
+            )
+        }
+        cluster.id = head.header.clusterID
+        return LogIdentity(cluster: Self.identity(kept.value, kept.header), lastIndex: Self.lastIndex(in: head))
     }
 
     /// The identity of the log whose key `log-id` has `value`.
@@ -66,8 +77,11 @@ public final class EtcdLog: ReplicatedLog {
     /// A member that has applied this index sees every entry that was committed before the call. The call costs one
     /// linearizable read.
     public func barrier() async throws(HoldfastError) -> UInt64 {
-        let reply = try await read(keys.head, keysOnly: true)
-        return reply.kvs.first.map { UInt64(max($0.modRevision, 0)) } ?? 0
+        Self.lastIndex(in: try await read(keys.head, keysOnly: true))
+    }
+
+    private static func lastIndex(in head: WireRangeResponse) -> UInt64 {
+        head.kvs.first.map { UInt64(max($0.modRevision, 0)) } ?? 0
     }
 
     /// Closes every connection.

@@ -73,11 +73,12 @@ extension EtcdLog {
         }
     }
 
-    /// Reads the index through which a trim may have deleted entries; 0 before the first trim.
-    func trimmedIndex() async throws(RequestFailure) -> UInt64 {
-        guard let kept = try await cluster.get(keys.trimmed).kvs.first else { return 0 }
+    /// Reads the index through which a trim may have deleted entries, which is 0 before the first trim.
+    func readTrimmed() async throws(RequestFailure) -> (index: UInt64, header: WireResponseHeader) {
+        let reply = try await cluster.get(keys.trimmed)
+        guard let kept = reply.kvs.first else { return (0, reply.header) }
         // If the stored index cannot be parsed, assume that any entry may have been deleted.
-        return UInt64(String(decoding: kept.value, as: UTF8.self), radix: 16) ?? .max
+        return (UInt64(String(decoding: kept.value, as: UTF8.self), radix: 16) ?? .max, reply.header)
     }
 }
 #endif
