@@ -31,8 +31,8 @@ struct ReplicaProgress: Sendable {
     var rollbacks = 0
     /// Whether an entry did not fit on the disk, and is being retried.
     var isWaitingForSpace = false
-    /// Whether the replica has stopped only because a report says that the log has lost commands.
-    var isStoppedByReport = false
+    /// Whether two checks have found that the log lacks commands that this replica has applied.
+    var hasConfirmedLoss = false
 
     func isUpToDate(applied: UInt64) -> Bool { missingSnapshot == nil && applied >= end ?? .max }
 }

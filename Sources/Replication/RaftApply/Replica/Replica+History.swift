@@ -1,94 +1,137 @@
+private import Bytes
 internal import Holdfast
 private import Logging
 internal import Platform
+private import ReplayFormat
 internal import ReplayStore
 
 // A replica verifies that the log still has what it has applied. One that was down cannot know what the log has lost
 // meanwhile, so a replica that finds a loss says so in its last report, and that report stops all others.
 
+/// A reason why a replica must not follow a log.
+private struct HistoryFault {
+    enum Kind {
+        case otherLog
+        /// The log lacks commands that this replica has applied.
+        case loss
+        /// A member's report says that the log has lost commands.
+        case reportedLoss
+    }
+
+    let kind: Kind
+    let error: HoldfastError
+
+    init(_ kind: Kind, code: HoldfastError.Code = .logWentBack, _ message: String) {
+        self.kind = kind
+        error = HoldfastError(code: code, message: message)
+    }
+
+    static func loss(code: HoldfastError.Code = .logWentBack, _ evidence: String) -> Self {
+        Self(
+            .loss,
+            code: code,
+            "\(evidence): the engine was restored from an older state, and has lost commands that were acknowledged. "
+                + "Nothing was changed. Keep this replica's directory, which has them, and follow 'etcd has lost "
+                + "data' in the runbook."
+        )
+    }
+}
+
+extension MemberReport {
+    fileprivate var reportsLoss: Bool { health?.hasLostCommands == true }
+}
+
 extension Replica {
-    /// Throws `logWentBack` if this is another log, or if the log has lost commands of this or another replica.
-    func checkIdentity(of log: any ReplicatedLog) async throws(HoldfastError) {
+    /// Throws `logWentBack` or `logConflict` if this is another log, or if it has lost commands of any replica.
+    ///
+    /// One response can be stale or misrouted, whereas a real fault persists. A fault therefore counts only if a
+    /// second check, which reads everything again, finds it too. Otherwise the error is `logUnavailable`.
+    func checkHistory(of log: any ReplicatedLog) async throws(HoldfastError) {
+        guard let suspected = try await findFault(in: log) else { return }
+        guard let fault = try await findFault(in: log), fault.kind == suspected.kind, !Task.isCancelled else {
+            throw Self.unconfirmed(suspected.error)
+        }
+        if fault.kind == .loss { progress.withLock { $0.hasConfirmedLoss = true } }
+        throw fault.error
+    }
+
+    /// Checks the history again if a member has reported that the log has lost commands.
+    func checkReports(_ reports: [MemberReport], _ log: any ReplicatedLog) async throws(HoldfastError) {
+        if reports.contains(where: \.reportsLoss) { try await checkHistory(of: log) }
+    }
+
+    /// Turns a sign of a loss into an outage, after which the replica checks the history again.
+    static func unconfirmed(_ error: HoldfastError) -> HoldfastError {
+        HoldfastError(
+            code: .logUnavailable,
+            message: "The replica reads the log again, because this finding is not confirmed: \(error.message)"
+        )
+    }
+
+    private func findFault(in log: any ReplicatedLog) async throws(HoldfastError) -> HistoryFault? {
         // Read the applied index first, because more entries may be applied while the request is in flight.
         let index = stateMachine.applied.index
         let identity = try await log.identity()
         guard identity.cluster == stateMachine.cluster else {
-            throw HoldfastError(
-                code: .logWentBack,
-                message:
-                    "The log has the identity \(identity.cluster.hex), but this replica belongs to the log "
-                    + "\(stateMachine.cluster.hex): the log was recreated. Nothing was applied. Point the replica "
-                    + "to its own log, or start it with a new directory."
+            return HistoryFault(
+                .otherLog,
+                "The log has the identity \(identity.cluster.hex), but this replica belongs to the log "
+                    + "\(stateMachine.cluster.hex): the log was recreated. Nothing was applied. Point the replica to "
+                    + "its own log. If that is gone, keep the directory, and follow 'etcd has lost data' in the runbook."
             )
         }
         guard identity.lastIndex >= index else {
-            throw HoldfastError(
-                code: .logWentBack,
-                message:
-                    "The log ends at index \(identity.lastIndex), but this replica has applied index \(index): the "
-                    + "engine was restored from an older state, and has lost commands that were acknowledged. "
-                    + "Nothing was changed. Keep this replica's directory: it has commands that the log has lost."
+            return .loss("The log ends at index \(identity.lastIndex), but this replica has applied index \(index)")
+        }
+        let witnesses = try await log.members().filter(\.reportsLoss)
+            .map { "'\($0.member)' (applied index \($0.syncedIndex))" }
+        guard witnesses.isEmpty else {
+            // This replica may have even more of the lost commands, and must then report that itself.
+            if let fault = try await findFaultAtAppliedIndex(in: log) { return fault }
+            return HistoryFault(
+                .reportedLoss,
+                "A replica has reported that the log has lost commands that were acknowledged. These replicas still "
+                    + "have them: \(witnesses.joined(separator: ", ")). Keep the directories of all replicas, and "
+                    + "follow 'etcd has lost data' in the runbook, which also says how to clear a wrong report."
             )
         }
-        try await checkReports(try await log.members(), log)
         // Use the read index (`barrier`) as the target for catching up. The log's last index may belong to an internal
         // entry of the engine, which this replica would never apply.
         let present = try await log.barrier()
         progress.withLock { $0.end = present }
+        return try await findFaultAtAppliedIndex(in: log)
     }
 
     /// Verifies that the log still has the same entry at this replica's applied index.
     ///
     /// A missing or different entry means that the log was restored from an older state and has grown since. The check
     /// is skipped if the entry has been trimmed.
-    func checkLast(_ log: any ReplicatedLog) async throws {
-        let index = stateMachine.applied.index
-        guard index > 0 else { return }
-        for try await delivery in log.entries(after: index - 1) {
-            guard case .entries(let entries) = delivery else { return }
-            guard let entry = entries.first(where: { $0.index >= index }) else { continue }
-            guard entry.index == index else {
-                throw HoldfastError(
-                    code: .logWentBack,
-                    message:
-                        "This replica has applied a command at index \(index), but the log has none there: the engine "
-                        + "was restored from an older state, and has accepted new writes since. Nothing was "
-                        + "changed. Keep this replica's directory: it has commands that the log has lost."
-                )
+    private func findFaultAtAppliedIndex(in log: any ReplicatedLog) async throws(HoldfastError) -> HistoryFault? {
+        let last = stateMachine.holder.published.applied
+        let index = last.index
+        guard index > 0 else { return nil }
+        var entry: LogEntry?
+        try await reading {
+            for try await delivery in log.entries(after: index - 1) {
+                guard case .entries(let entries) = delivery else { return }
+                entry = entries.first { $0.index >= index }
+                if entry != nil { return }
             }
-            // Applying the last entry again changes nothing, but throws `logConflict` if its command differs from the
-            // one that was applied at this index.
-            _ = try await storeChanges.with { try await stateMachine.apply([entry]) }
-            return
         }
+        guard let entry else { return nil }
+        guard entry.index == index else {
+            return .loss("This replica has applied a command at index \(index), but the log has none there")
+        }
+        guard XXH3.hash128(entry.command.span) == last.command else {
+            return .loss(code: .logConflict, "This replica has applied another command at index \(index) than the log's")
+        }
+        return nil
     }
 
-    /// Throws `logWentBack` if a member has reported that the log has lost commands.
-    func checkReports(_ reports: [MemberReport], _ log: any ReplicatedLog) async throws(HoldfastError) {
-        guard reports.contains(where: { $0.health?.hasLostCommands == true }) else { return }
-        // This replica may have even more of the lost commands, and must then report that itself.
-        try await reading { try await self.checkLast(log) }
-        guard !Task.isCancelled else { return }
-        progress.withLock { $0.isStoppedByReport = true }
-        let witnesses = reports.filter { $0.health?.hasLostCommands == true }
-            .map { "'\($0.member)' (applied index \($0.syncedIndex))" }
-        throw HoldfastError(
-            code: .logWentBack,
-            message:
-                "The engine was restored from an older state, and has lost commands that were acknowledged. These "
-                + "replicas still have them: \(witnesses.joined(separator: ", ")). Keep the directories of all "
-                + "replicas, and follow 'etcd has lost data' in the runbook."
-        )
-    }
-
-    /// Tells the other members if this replica has stopped because the log lacks commands that it has applied.
-    func reportLoss(after failure: HoldfastError) async {
-        guard case .log(let log, _) = source, [.logWentBack, .logConflict].contains(failure.code),
-            !progress.withLock({ $0.isStoppedByReport })
-        else { return }
+    /// Tells the other members if this replica has confirmed that the log lacks commands that it has applied.
+    func reportConfirmedLoss() async {
+        guard case .log(let log, _) = source, progress.withLock({ $0.hasConfirmedLoss }) else { return }
         do throws(HoldfastError) {
-            // A replica that was given the wrong log must not stop the members of that log.
-            guard try await log.identity().cluster == stateMachine.cluster else { return }
             var last = report(StoreStatus(synced: stateMachine.applied.index))
             last.health?.hasLostCommands = true
             try await log.report(last)

@@ -217,7 +217,7 @@ public final class Replica: Sendable {
         applied.end()
         _ = try? await stateMachine.sync()
         guard let failure else { return }
-        await reportLoss(after: failure)
+        await reportConfirmedLoss()
         throw failure
     }
 }
@@ -242,10 +242,9 @@ extension Replica {
         let outage = LogThrottle()
         while !Task.isCancelled {
             do throws(HoldfastError) {
-                try await checkIdentity(of: log)
-                if outage.end() { options.logger.notice("The log is reachable again") }
                 // This precedes any snapshot, which would replace the commands that the log has lost.
-                try await reading { try await self.checkLast(log) }
+                try await checkHistory(of: log)
+                if outage.end() { options.logger.notice("The log is reachable again") }
                 if let transport { try await catchUpBySnapshot(log, transport) }
                 var compacted: UInt64?
                 try await reading {
@@ -291,7 +290,8 @@ extension Replica {
         do {
             try await body()
         } catch let error as HoldfastError {
-            throw error
+            // Only `checkHistory` decides that the log has lost commands.
+            throw error.code == .logWentBack ? Self.unconfirmed(error) : error
         } catch is CancellationError {
             return
         } catch {
