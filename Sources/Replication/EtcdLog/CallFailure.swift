@@ -128,6 +128,9 @@ extension CallFailure {
     /// Whether the failure is a timeout or a lost connection, for which no cause is known.
     var isUnexplained: Bool { (reason == .deadline || reason == .lost) && remedy == nil }
 
+    /// Whether the gRPC library could not decode a response, which is also how it reports one above the size limit.
+    var isUndecodable: Bool { reason == .lost && message.contains("Failed to decode message") }
+
     /// Whether the error is a normal response of a working cluster.
     var isServed: Bool { [.compacted, .noSpace, .leaseExists, .leaseGone].contains(reason) }
 

@@ -22,7 +22,7 @@ extension EntryReader {
         let place: Int
     }
 
-    /// Reads the entries with range requests, because etcd has compacted the revisions that a watch would need.
+    /// Reads the entries with range requests, because their revisions are compacted, or a watch did not deliver them.
     ///
     /// A trim records its last index before it deletes entries. If no trim has gone beyond the last delivered entry,
     /// all later entries still exist, each at its original revision. On return, all entries up to some revision are
@@ -33,8 +33,8 @@ extension EntryReader {
     func readKeys() async throws -> Bool {
         var revision: Int64 = 0
         guard try await !hasBeenTrimmed(since: &revision) else { return true }
-        let (last, delivered) = progress.withLock { ($0.last, $0.entry?.index) }
-        var hasDelivered = delivered == nil
+        let (last, delivered) = progress.withLock { ($0.last, $0.entry) }
+        var deliveredKey: Listed?
         var found: [Listed] = []
         var place = 0
         var end: UInt64?
@@ -46,15 +46,13 @@ extension EntryReader {
             for entry in page {
                 let index = UInt64(entry.modRevision)
                 place += 1
-                hasDelivered = hasDelivered || index == delivered
-                guard index > last, index <= limit else { continue }
-                found.append(Listed(index: index, key: Key(bytes: Array(entry.key)), place: place))
+                guard index == delivered?.index || index > last && index <= limit else { continue }
+                let listed = Listed(index: index, key: Key(bytes: Array(entry.key)), place: place)
+                if index > last { found.append(listed) } else { deliveredKey = listed }
             }
         }
         guard try await !hasBeenTrimmed(since: &revision) else { return true }
-        if let delivered, !hasDelivered, try await log.readTrimmed().index < delivered {
-            throw Self.wentBack("entry \(delivered) was read, but is not in the log")
-        }
+        if let delivered { try await verify(delivered, at: deliveredKey) }
         found.sort { $0.index < $1.index }
         var rest = found[...]
         var requests = 1
@@ -73,6 +71,13 @@ extension EntryReader {
         }
         if let end { progress.withLock { $0.last = max($0.last, end) } }
         return false
+    }
+
+    /// Throws `logWentBack` unless the last delivered entry is unchanged or trimmed.
+    private func verify(_ delivered: LogEntry, at key: Listed?) async throws {
+        if let key, try await fetch(run: [key]) == [delivered] { return }
+        guard try await log.readTrimmed().index < delivered.index else { return }
+        throw Self.wentBack("entry \(delivered.index) was read, but is not in the log")
     }
 
     /// Records the revision of a response, and throws if it is older than the previous one.

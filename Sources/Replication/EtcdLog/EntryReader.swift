@@ -10,7 +10,7 @@ internal import SwiftProtobuf
 /// Reads the log's entries from etcd on behalf of one iterator of ``EtcdLog/entries(after:)``.
 ///
 /// It normally follows an etcd watch, and resumes after the last delivered entry whenever the watch fails or skips an
-/// entry. If etcd has compacted the revisions that the watch needs, it catches up by reading the entries' keys directly.
+/// entry. If etcd has compacted the revisions that the watch needs, it catches up by reading the entries' keys.
 struct EntryReader: Sendable {
     /// The progress of the reader, shared by the watch and the task that monitors it.
     struct Progress {
@@ -21,8 +21,6 @@ struct EntryReader: Sendable {
         /// A new watch must start with this same entry, which detects a log that was restored or recreated. Keeping the
         /// entry costs less than hashing each command.
         var entry: LogEntry?
-        /// Where the previous watch started, which detects a restored log even before the first entry is delivered.
-        var start: Start?
         /// How many messages the watches have received.
         var messages = 0
         /// Whether etcd denied permission for the previous watch; etcd also does so if the token has expired.
@@ -32,14 +30,15 @@ struct EntryReader: Sendable {
     }
 
     /// The first revision of a watch, and the number of entries that were ever written before it.
-    struct Start {
+    private struct Start {
         let revision: Int64
         let entriesBefore: Int64
     }
 
     /// Why a watch ended.
     private enum Ending {
-        case compacted
+        /// No watch can deliver the next entries, so they must be read from their keys.
+        case needsKeys
         case failed(CallFailure)
     }
 
@@ -65,7 +64,7 @@ struct EntryReader: Sendable {
             let failure: CallFailure
             do {
                 switch try await watch(connection) {
-                case .compacted:
+                case .needsKeys:
                     if try await readKeys() { return }
                     continue
                 case .failed(let reason): failure = reason
@@ -156,16 +155,11 @@ struct EntryReader: Sendable {
         } catch let error as CallFailure where error.reason == .compacted {
             return nil
         }
-        let start = Start(revision: revision, entriesBefore: head.version - (head.modRevision == revision ? 1 : 0))
-        let previous = progress.withLock { exchange(&$0.start, with: start) }
-        if let previous, previous.revision == revision, previous.entriesBefore != start.entriesBefore {
-            throw Self.wentBack("the number of entries before revision \(revision) has changed")
-        }
-        return start
+        return Start(revision: revision, entriesBefore: head.version - (head.modRevision == revision ? 1 : 0))
     }
 
     private func watch(_ connection: Connection) async throws -> Ending {
-        guard let start = try await findStart(connection) else { return .compacted }
+        guard let start = try await findStart(connection) else { return .needsKeys }
         let request = WireWatchRequest.with {
             $0 = .unshared(from: log.keys.head, through: log.keys.entries.end, startingAt: start.revision)
             $0.createRequest.filters = [.nodelete]
@@ -178,10 +172,11 @@ struct EntryReader: Sendable {
                         try await connection.stream(.watch, request, call) { try await follow($0, from: start) }
                     }
                 } catch let error as CallFailure {
-                    return .failed(error)
+                    // `etcd grpc-proxy` ignores `fragment`, so each new watch would get the same oversized response.
+                    return error.isUndecodable ? .needsKeys : .failed(error)
                 }
             }
-            group.addTask { .failed(try await monitor(connection)) }
+            group.addTask { try await monitor(connection) }
             defer { group.cancelAll() }
             guard let ending = try await group.next() else { preconditionFailure("a group of two tasks was empty") }
             return ending
@@ -197,7 +192,7 @@ struct EntryReader: Sendable {
         for try await message in messages {
             progress.withLock { $0.messages += 1 }
             if message.canceled {
-                if message.compactRevision > 0 { return .compacted }
+                if message.compactRevision > 0 { return .needsKeys }
                 throw refusal(message.cancelReason)
             }
             // A proxy may confirm the watch itself, with a message that has no cluster ID.
@@ -244,12 +239,12 @@ struct EntryReader: Sendable {
     }
 
     /// Monitors a watch, and returns if its member is slow or unresponsive, or has failed to send committed entries.
-    private func monitor(_ connection: Connection) async throws -> CallFailure {
+    private func monitor(_ connection: Connection) async throws -> Ending {
         var messages = -1
         var isBehind = false
         while true {
             try await Task.sleep(for: Self.silence)
-            if connection !== log.cluster.current, log.substitute(for: connection) != nil { return .slow }
+            if connection !== log.cluster.current, log.substitute(for: connection) != nil { return .failed(.slow) }
             let now = progress.withLock { $0.messages }
             defer { messages = now }
             guard now == messages, !handoff.isFull else {
@@ -261,14 +256,16 @@ struct EntryReader: Sendable {
             do {
                 head = try await checkLog(connection).modRevision
             } catch let error as CallFailure {
-                return error
+                return .failed(error)
             }
             // Fail only if the watch lags behind the log in two consecutive checks. At the first check, the missing
             // entry may still be in transit.
             let wasBehind = isBehind
             isBehind = head > last
             if wasBehind, isBehind, progress.withLock({ $0.messages }) == now, !handoff.isFull {
-                return .retry("The watch has not delivered the entries up to \(head).")
+                log.cluster.moveOn(from: connection, .retry("The watch has not delivered the entries up to \(head)."))
+                // The response may be too large to arrive in this time, in which case no new watch would get it either.
+                return .needsKeys
             }
         }
     }

@@ -48,6 +48,24 @@ struct ProxyTests {
         await log.close()
     }
 
+    @Test("a reader catches up through etcd's proxy, although the missed entries do not fit in one response")
+    func oversizedBacklog() async throws {
+        let cluster = try await EtcdCluster()
+        let proxy = try EtcdProxy(.etcd, to: cluster)
+        let log = try cluster.log(endpoints: [proxy.endpoint]) {
+            // A busy machine needs longer than the default for a page of these entries.
+            $0.attemptTimeout = .seconds(60)
+            $0.callTimeout = .seconds(60)
+        }
+        let large = [UInt8](repeating: 7, count: ReplicationLimits.commandBytesMax)
+        var indices: [UInt64] = []
+        for sequence in 1...65 as ClosedRange<UInt64> {
+            indices.append(try await log.propose(large, as: ProposalID(1, sequence)))
+        }
+        #expect(try await log.all().map(\.index) == indices)
+        await log.close()
+    }
+
     @Test("the log works on etcd 3.5")
     func newerVersion() async throws {
         var options = EtcdCluster.Options(members: 3)
