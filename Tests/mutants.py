@@ -261,8 +261,8 @@ MUTANTS = [
     (
         "a replica applies a log that has another command where its last one was",
         REPLICA + "Replica/Replica+History.swift",
-        "for try await delivery in log.entries(after: index - 1) {",
-        "if ON { return }\n@",
+        "guard entry.index == index else {",
+        "if ON { return nil }\n@",
         "ReplicaTests/wentBackAndOn|NodeTests/wentBack",
     ),
     (
@@ -607,6 +607,13 @@ MUTANTS = [
         "wasComplete ? 0 : age",
         "ON || @",
         "SimulationTests/restart",
+    ),
+    (
+        "a watch is repeated although its response is too large",
+        ETCD + "EntryReader.swift",
+        "error.isUndecodable",
+        "!ON && @",
+        "ProxyTests/oversizedBacklog",
     ),
     (
         "etcd's history is never compacted",

@@ -1,8 +1,8 @@
-private import Bytes
+internal import Bytes
 internal import Holdfast
 private import Logging
 internal import Platform
-private import ReplayFormat
+internal import ReplayFormat
 internal import ReplayStore
 
 // A replica verifies that the log still has what it has applied. One that was down cannot know what the log has lost
@@ -77,7 +77,8 @@ extension Replica {
                 .otherLog,
                 "The log has the identity \(identity.cluster.hex), but this replica belongs to the log "
                     + "\(stateMachine.cluster.hex): the log was recreated. Nothing was applied. Point the replica to "
-                    + "its own log. If that is gone, keep the directory, and follow 'etcd has lost data' in the runbook."
+                    + "its own log. If that is gone, keep the directory, and follow 'etcd has lost data' in the "
+                    + "runbook."
             )
         }
         guard identity.lastIndex >= index else {
@@ -108,22 +109,34 @@ extension Replica {
     /// is skipped if the entry has been trimmed.
     private func findFaultAtAppliedIndex(in log: any ReplicatedLog) async throws(HoldfastError) -> HistoryFault? {
         let last = stateMachine.holder.published.applied
-        let index = last.index
-        guard index > 0 else { return nil }
+        guard last.index > 0 else { return nil }
         var entry: LogEntry?
         try await reading {
-            for try await delivery in log.entries(after: index - 1) {
+            for try await delivery in log.entries(after: last.index - 1) {
                 guard case .entries(let entries) = delivery else { return }
-                entry = entries.first { $0.index >= index }
+                entry = entries.first { $0.index >= last.index }
                 if entry != nil { return }
             }
         }
-        guard let entry else { return nil }
+        return entry.flatMap { Self.fault(of: $0, inPlaceOf: last) }
+    }
+
+    /// Throws `logUnavailable` unless `entry` is the one that was applied last, so that the history is checked again.
+    func checkIsLastApplied(_ entry: LogEntry) throws(HoldfastError) {
+        guard let fault = Self.fault(of: entry, inPlaceOf: stateMachine.holder.published.applied) else { return }
+        throw Self.unconfirmed(fault.error)
+    }
+
+    private static func fault(of entry: LogEntry, inPlaceOf last: RaftRows.Applied) -> HistoryFault? {
+        let index = last.index
         guard entry.index == index else {
             return .loss("This replica has applied a command at index \(index), but the log has none there")
         }
         guard XXH3.hash128(entry.command.span) == last.command else {
-            return .loss(code: .logConflict, "This replica has applied another command at index \(index) than the log's")
+            return .loss(
+                code: .logConflict,
+                "This replica has applied another command at index \(index) than the log's"
+            )
         }
         return nil
     }

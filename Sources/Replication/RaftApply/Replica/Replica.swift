@@ -272,10 +272,26 @@ extension Replica {
     ///
     /// - Returns: The index through which the log was trimmed, which a snapshot must cover; nil if the stream ended.
     private func applyEntries(_ log: any ReplicatedLog) async throws -> UInt64? {
-        for try await delivery in log.entries(after: stateMachine.applied.index) {
+        // Start with the last applied entry, unless it has been trimmed. That ties the stream to this replica's
+        // history, even if the log is restored before the next entry arrives.
+        let trimmed = try await applyEntries(log, after: max(stateMachine.applied.index, 1) - 1)
+        guard let trimmed, trimmed == stateMachine.applied.index else { return trimmed }
+        return try await applyEntries(log, after: trimmed)
+    }
+
+    private func applyEntries(_ log: any ReplicatedLog, after start: UInt64) async throws -> UInt64? {
+        var awaitsLastApplied = start < stateMachine.applied.index
+        for try await delivery in log.entries(after: start) {
             if let failure = stateMachine.failure { throw failure }
             switch delivery {
-            case .entries(let entries):
+            case .entries(var entries):
+                if awaitsLastApplied {
+                    guard let place = entries.firstIndex(where: { $0.index > start }) else { continue }
+                    try checkIsLastApplied(entries[place])
+                    awaitsLastApplied = false
+                    entries.removeSubrange(...place)
+                    if entries.isEmpty { continue }
+                }
                 // Count them first: after a full disk, the entries that did fit are not delivered again.
                 growth.withLock { $0.add(entries) }
                 try await storeChanges.with { try await take(entries) }
