@@ -357,6 +357,10 @@ class ProgramTest(unittest.TestCase):
         self.addCleanup(self._etcd_process.wait)
         self.addCleanup(self._etcd_process.kill)
 
+    def etcdctl(self, *words: object) -> str:
+        command = ["etcdctl", "--endpoints", self.etcd, "--command-timeout=60s", "--dial-timeout=60s", *map(str, words)]
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
     def lose_etcd(self) -> None:
         self._etcd_process.kill()
         self._etcd_process.wait()

@@ -43,16 +43,30 @@ extension NodeProcess {
         try await closing(log.close) {
             let replica = retention.replica(name, logger, executor)
             let identity = try await connect(to: cluster, replica)
-            let machine = try await FailoverStateMachine.open(
-                at: directory + "/replica",
-                cluster: identity,
-                log: log,
-                replica: replica,
-                options: storeOptions
-            )
+            let machine = try await openStateMachine(of: log, identity: identity, replica)
             try await closing(machine.close) {
                 try await serve(machine, cluster, replica)
             }
+        }
+    }
+
+    private func openStateMachine(of log: EtcdLog, identity: [UInt8], _ replica: ReplicaOptions) async throws
+        -> FailoverStateMachine
+    {
+        let path = directory + "/replica"
+        do throws(HoldfastError) {
+            return try await .open(at: path, cluster: identity, log: log, replica: replica, options: storeOptions)
+        } catch {
+            // A replica must not report to another log, so only this error can show which replica has the most.
+            guard error.code == .logWentBack,
+                let machine = await FailoverStateMachine.openWithoutLog(at: path, options: storeOptions)
+            else { throw error }
+            var error = error
+            error.message +=
+                " This replica has applied index \(machine.applied.index) of its own log. If that log is gone, keep "
+                + "the directory, and follow 'etcd has lost data' in the runbook."
+            await machine.close()
+            throw error
         }
     }
 
