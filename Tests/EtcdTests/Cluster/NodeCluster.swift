@@ -14,22 +14,27 @@ final class NodeCluster: Sendable {
     let nodes: [Node]
     /// For each replica, a relay to each etcd member.
     let relays: [[Relay]]
+    private let proxy: EtcdProxy?
     private let directory: TemporaryDirectory
 
     /// Starts a cluster, and returns when every replica answers.
     ///
-    /// Each replica also gets the command-line options `arguments`.
-    init(members: Int = 3, replicas: Int = 3, _ arguments: [String] = []) async throws {
+    /// Each replica also gets the command-line options `arguments`. With a proxy, all relays lead to that.
+    init(members: Int = 3, replicas: Int = 3, proxy kind: EtcdProxy.Kind? = nil, _ arguments: [String] = [])
+        async throws
+    {
         var options = EtcdCluster.Options(members: members)
         // The disks of a test machine are slow, so etcd needs longer timeouts.
         options.arguments = ["--heartbeat-interval", "100", "--election-timeout", "1000"]
         etcd = try await EtcdCluster(options)
+        proxy = if let kind { try EtcdProxy(kind, to: etcd) } else { nil }
+        let endpoints = proxy.map { [$0.endpoint] } ?? etcd.endpoints
         directory = try TemporaryDirectory()
         var relays: [[Relay]] = []
         var nodes: [Node] = []
         for number in 0..<replicas {
             var own: [Relay] = []
-            for endpoint in etcd.endpoints { own.append(try await Relay(to: endpoint)) }
+            for endpoint in endpoints { own.append(try await Relay(to: endpoint)) }
             relays.append(own)
             nodes.append(
                 Node(
