@@ -14,6 +14,14 @@ package struct NodeRecord: Codable, Sendable, Hashable {
     /// A digest of each region's URL; nil if the process runs a release that does not register them.
     package var receivers: [String: UInt32]?
 
+    /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
+    private enum CodingKeys: String, CodingKey {
+        case process = "process"
+        case address = "address"
+        case refused = "refused"
+        case receivers = "receivers"
+    }
+
     package init(process: String, address: String, refused: String?, receivers: [String: UInt32]) {
         self.receivers = receivers
         self.process = process

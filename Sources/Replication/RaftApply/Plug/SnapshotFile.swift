@@ -14,6 +14,7 @@ struct SnapshotFile: Codable {
     /// Whether the snapshot is installed even over a newer state.
     var isRollback: Bool
 
+    /// Other releases read and write this JSON, so a key never changes, and a new property must be optional.
     private enum CodingKeys: String, CodingKey {
         case manifest = "manifest"
         case store = "store"
