@@ -263,6 +263,7 @@ struct EntryReader: Sendable {
             let wasBehind = isBehind
             isBehind = head > last
             if wasBehind, isBehind, progress.withLock({ $0.messages }) == now, !handoff.isFull {
+                log.cluster.logging.watchIsSilent(connection.endpoint)
                 log.cluster.moveOn(from: connection, .retry("The watch has not delivered the entries up to \(head)."))
                 // The response may be too large to arrive in this time, in which case no new watch would get it either.
                 return .needsKeys

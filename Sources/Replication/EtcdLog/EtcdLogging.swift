@@ -7,6 +7,7 @@ struct EtcdLogging: Sendable {
     let logger: Logger
     private let changes = LogThrottle()
     private let refusals = LogThrottle()
+    private let silences = LogThrottle()
 
     /// Logs a switch to another member, with rate limiting.
     ///
@@ -32,6 +33,14 @@ struct EtcdLogging: Sendable {
     }
 
     func writeTaken() { if refusals.end() { logger.notice("etcd takes writes again") } }
+
+    func watchIsSilent(_ member: Endpoint) {
+        guard let heldBack = silences.admit() else { return }
+        logger.warning(
+            "A watch of etcd delivers no entries, so changes take seconds; if this repeats behind a proxy, restart it",
+            metadata: ["etcd.member": "\(member)", "holdfast.unlogged": "\(heldBack)"]
+        )
+    }
 
     func watchEnded(_ member: Endpoint, _ reason: String) {
         logger.debug("A watch of etcd ended", metadata: ["etcd.member": "\(member)", "holdfast.error": "\(reason)"])
